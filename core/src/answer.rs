@@ -51,7 +51,7 @@ impl Core {
                     .into(),
             );
         }
-        let disputed = self.contacts.disputed().filter(|_| m.installed.is_none());
+        let disputed = if m.installed.is_none() { self.contacts.disputed() } else { None };
         if let Some([a, b]) = disputed.map(|both| both.map(|node| self.name(node))) {
             let me = self.name(self.config.me.node);
             return Some(format!(
@@ -64,7 +64,9 @@ impl Core {
             let is_leader = peer.standing.installed.node() == Some(node);
             (is_leader && peer.reach == Reach::Up && self.is_out(node)).then_some(node)
         };
-        if let Some(node) = m.peers.iter().find_map(leads).filter(|_| m.installed.is_none()) {
+        if let Some(node) = m.peers.iter().find_map(leads)
+            && m.installed.is_none()
+        {
             return Some(format!(
                 "a member that it can believe: node '{}' runs the cluster, but is known here as \
                  removed. If that node is a rightful member, run 'wolfpack node discard' here",

@@ -30,14 +30,16 @@ impl Core {
     /// shows that it cannot, the instance does not wait for the guard. One that may have to fence
     /// continues (T7).
     fn lease_has_ended(&mut self, now: Instant) {
-        let (peers, me) = (self.membership.peers.iter(), self.config.me.node);
+        let peers = self.membership.peers.iter();
+        let me = self.config.me.node;
         let silent = peers.filter(|(_, p)| p.reach != Reach::Up || !p.is_linked_to(me));
         let silent: Vec<&str> = silent.map(|(&node, _)| self.name(node)).collect();
-        let why = match silent.is_empty() {
-            true => "it was not renewed in time although all nodes are reachable: the witness or \
+        let why = if silent.is_empty() {
+            "it was not renewed in time although all nodes are reachable: the witness or \
                      this machine was too slow"
-                .to_owned(),
-            false => format!("no longer reachable: {}", silent.join(", ")),
+                .to_owned()
+        } else {
+            format!("no longer reachable: {}", silent.join(", "))
         };
         let stops = self.is_told_to_stop() || !self.config.rules.holds(Rule::Hold);
         let obstacle = self.manager.hold_obstacle(&self.database);

@@ -90,16 +90,21 @@ impl Sending {
     fn next(&mut self, now: Instant, log: &Log, committed: Seq) -> Option<CopyMessage> {
         self.number += 1;
         self.since = now;
-        let (id, number) = (self.id, self.number);
+        let id = self.id;
+        let number = self.number;
         if self.ended {
             // Committed updates only: what is in the own database.
             let prev = self.at;
             let entries = log.some_after(prev.1, committed, PIECE_ENTRIES, PIECE_BYTES);
-            let last = entries.last().filter(|_| committed.0 - prev.1.0 > NEAR / 2)?;
+            let last = entries.last()?;
+            if committed.0 - prev.1.0 <= NEAR / 2 {
+                return None;
+            }
             self.at = (last.ballot, last.seq);
             return Some(CopyMessage::Entries { id, number, prev, entries });
         }
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         while bytes < PIECE_BYTES
             && let Some((key, row)) = self.rows.next()
         {
@@ -171,7 +176,8 @@ impl Core {
 
     /// The leader is lost, and those who are near have too few votes: the first member that is left brings others near.
     fn copies_for_votes(&self) -> bool {
-        let (m, me) = (&self.membership, self.config.me);
+        let m = &self.membership;
+        let me = self.config.me;
         let heard = |who: &NodeInc| {
             let peer = m.peers.get(&who.node);
             *who == me || peer.is_some_and(|p| p.inc == who.inc && p.reach == Reach::Up)
@@ -282,10 +288,11 @@ impl Core {
     /// The copy under way that this message continues.
     fn copy_in_hand(&mut self, from: NodeInc, id: u64, number: u32) -> Option<&mut Receiving> {
         let r = self.copies.receiving.as_mut()?;
-        (r.from == from && r.id == id && r.number.checked_add(1) == Some(number)).then(|| {
-            r.number = number;
-            r
-        })
+        if r.from != from || r.id != id || r.number.checked_add(1) != Some(number) {
+            return None;
+        }
+        r.number = number;
+        Some(r)
     }
 
     fn copy_rows(&mut self, from: NodeInc, id: u64, number: u32, rows: Vec<(String, Vec<u8>)>) {

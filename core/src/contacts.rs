@@ -81,7 +81,8 @@ impl Core {
     /// configuration may have been edited since then.
     pub(crate) fn on_readdressed(&mut self, now: Instant, node: NodeId) {
         self.know_nodes(now);
-        if let Some(own) = self.database.nodes().get(&node).filter(|_| node == self.config.me.node)
+        if let Some(own) = self.database.nodes().get(&node)
+            && node == self.config.me.node
         {
             self.output(Output::Meet(own.clone()));
         }
@@ -132,9 +133,12 @@ impl Core {
     pub(crate) fn tell_evictions(&mut self, now: Instant) {
         let m = &self.membership;
         let nothing = m.evicted.is_empty() && self.contacts.told.is_empty();
-        let Some(view) = m.installed.as_ref().filter(|_| !nothing && self.has_lease(now)) else {
+        let Some(view) = m.installed.as_ref() else {
             return;
         };
+        if nothing || !self.has_lease(now) {
+            return;
+        }
         let gone = |n: &&NodeId| view.votes.of(**n) == 0 && !view.has_node(**n);
         let gone: BTreeSet<NodeId> = m.evicted.keys().filter(gone).copied().collect();
         let outside = |who: &NodeInc| !view.has(*who) && !gone.contains(&who.node);

@@ -129,9 +129,12 @@ impl<'a> Context<'a> {
     /// Logs what happened.
     pub(crate) fn event(&mut self, severity: Severity, kind: EventKind, text: String) {
         let about = about(self.config, self.database, &kind);
-        let failed = about.1.filter(|_| {
-            matches!(kind, EventKind::ResourceState { state: ResourceState::Failed, .. })
-        });
+        let failed =
+            if matches!(kind, EventKind::ResourceState { state: ResourceState::Failed, .. }) {
+                about.1
+            } else {
+                None
+            };
         let event = Event { kind, severity, text };
         let node = self.config.node_name(self.config.me.node);
         self.events.log(self.clock, node, about, event, self.out);

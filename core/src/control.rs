@@ -113,7 +113,7 @@ impl Facts<'_> {
     /// The view, while its quorum holds: a node that is cut off still has its last one.
     #[must_use]
     pub fn living_view(&self) -> Option<&View> {
-        self.view.filter(|_| self.lease_end > self.now)
+        if self.lease_end > self.now { self.view } else { None }
     }
 
     /// Whether the witness would count for these nodes: one of them must reach it, and it must serve all.

@@ -47,8 +47,12 @@ impl Core {
                 "resource '{name}' is not online on this node{advice}"
             )));
         };
-        let (resource, input) = (resource.id, input.to_owned());
-        let command = MonitorCommand::Control { request, resource, code, input };
+        let command = MonitorCommand::Control {
+            request,
+            resource: resource.id,
+            code,
+            input: input.to_owned(),
+        };
         self.output(Output::Monitor { monitor, command });
         Ok(())
     }

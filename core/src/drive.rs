@@ -398,9 +398,10 @@ impl Core {
             }
         }
         self.manage(now, ResourceInput::Database(changes));
-        match changes.iter().all(Change::is_of_a_resource) {
-            true => self.failover.look_at(now + look_after(self.database.resources().len())),
-            false => self.plan_soon(now),
+        if changes.iter().all(Change::is_of_a_resource) {
+            self.failover.look_at(now + look_after(self.database.resources().len()));
+        } else {
+            self.plan_soon(now);
         }
     }
 
@@ -420,7 +421,8 @@ impl Core {
             .map(|v| v.members.keys().copied().collect())
             .unwrap_or_default();
         let leaving = &self.membership.leaving;
-        let (database, rules) = (&self.database, &self.config.rules);
+        let database = &self.database;
+        let rules = &self.config.rules;
         let long_lease = self.lengths.rests_on_long();
         let could_be_short = self.lengths.could_be_short();
         let here = Here {

@@ -120,7 +120,8 @@ impl Failover {
     /// takes those that it finds for returned: rather a group goes home once too often than never.
     pub(crate) fn note_returned(&mut self, cx: &Context<'_>) {
         let Some(view) = cx.view() else { return };
-        let (database, leaving) = (cx.database, &cx.membership.leaving);
+        let database = cx.database;
+        let leaving = &cx.membership.leaving;
         let takes = |n: &NodeId| view.has_node(*n) && database.takes(*n) && !leaving.contains(n);
         self.returned
             .retain(|n, r| takes(n) && view.members.get(n).is_some_and(|m| m.inc == r.inc));
@@ -156,7 +157,7 @@ impl Core {
     /// that shuts down has no plan.
     pub(crate) fn plan_due(&self) -> Option<Instant> {
         let plans = self.locker_idle() && !self.exiting && !self.shuts_down();
-        self.failover.due.filter(|_| plans)
+        if plans { self.failover.due } else { None }
     }
 
     /// At the leader: has the locker go on, and gives groups their owners.

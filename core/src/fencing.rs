@@ -56,7 +56,8 @@ impl Fencing {
         plan: &Plan,
         silences: &Silences,
     ) -> Option<Instant> {
-        let (now, times) = (cx.now, &cx.config.times);
+        let now = cx.now;
+        let times = &cx.config.times;
         // Half a second of silence may move groups, but must not switch a machine off.
         let due = |who: &NodeInc| {
             let lost = silences

@@ -92,11 +92,10 @@ impl Core {
         let view = self.membership.installed.as_ref();
         let together: BTreeSet<NodeInc> = view.iter().flat_map(|v| instances(v)).collect();
         self.membership.leaving.extend(together.iter().map(|instance| instance.node));
-        let text = match starts_over {
-            true => {
-                "an administrator is restoring a backup: all groups go offline, and all nodes restart"
-            }
-            false => "an administrator is shutting down the whole cluster: all groups go offline",
+        let text = if starts_over {
+            "an administrator is restoring a backup: all groups go offline, and all nodes restart"
+        } else {
+            "an administrator is shutting down the whole cluster: all groups go offline"
         };
         self.event(
             Severity::Warning,
@@ -132,7 +131,8 @@ impl Core {
     }
 
     pub(crate) fn leave_tick(&mut self, now: Instant) {
-        let (view, cut_off) = (self.membership.installed.as_ref(), self.members_without_witness());
+        let view = self.membership.installed.as_ref();
+        let cut_off = self.members_without_witness();
         let witness = self.witness_spec().cloned();
         self.newcomers.note(now, view, witness.as_ref(), &cut_off);
         let Some(all) = self.leave.as_ref().map(|leave| leave.all) else {
@@ -148,7 +148,8 @@ impl Core {
         if again {
             leave.told = now;
         }
-        let (stops, starts_over) = (leave.stops, leave.starts_over);
+        let stops = leave.stops;
+        let starts_over = leave.starts_over;
         let view = self.membership.installed.as_ref();
         let nobody_new =
             view.is_some_and(|view| instances(view).all(|l| leave.together.contains(&l)));
@@ -188,7 +189,7 @@ impl Core {
     /// Ends this instance without a proof that nothing runs, if the others keep their quorum. They take its groups
     /// when its lease is over.
     pub(crate) fn give_up_lease(&mut self, now: Instant, why: String) {
-        let view = self.membership.installed.as_ref().filter(|_| !self.exiting);
+        let view = if self.exiting { None } else { self.membership.installed.as_ref() };
         if view.is_some_and(|view| self.rest(now, view).goes_on(view)) {
             let text = format!("this node gives up its lease: {why}");
             self.event(Severity::Error, EventKind::LeaseEnded, text);
@@ -198,7 +199,8 @@ impl Core {
 
     /// The nodes that stay if this one leaves the view.
     fn rest(&self, now: Instant, view: &View) -> Rest {
-        let (m, me) = (&self.membership, self.config.me.node);
+        let m = &self.membership;
+        let me = self.config.me.node;
         let mut running = self.alive();
         running.retain(|n| *n != me && !m.leaving.contains(n) && !self.database.is_evicted(*n));
         let is_member =
@@ -221,9 +223,15 @@ impl Core {
     /// not later. The wait is bounded, so that a stop never hangs.
     fn stays_for_rest(&mut self, now: Instant) -> bool {
         let asked = self.told_authority && self.config.rules.holds(Rule::RestGoesOn);
-        let Some(view) = self.membership.installed.as_ref().filter(|_| asked) else { return false };
+        let Some(view) = self.membership.installed.as_ref() else { return false };
+        if !asked {
+            return false;
+        }
         let needed = self.rest(now, view).needs_time(&self.database, view);
-        let Some(leave) = self.leave.as_mut().filter(|_| needed) else { return false };
+        let Some(leave) = self.leave.as_mut() else { return false };
+        if !needed {
+            return false;
+        }
         let first = leave.stays_since.is_none();
         let since = *leave.stays_since.get_or_insert(now);
         if first {

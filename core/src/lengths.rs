@@ -110,7 +110,8 @@ impl Lengths {
 }
 
 fn allowed(cx: &Context<'_>) -> Length {
-    let (me, database) = (cx.config.me, cx.database);
+    let me = cx.config.me;
+    let database = cx.database;
     // Without the database, a node does not know what it will have to run.
     if database.cluster().is_none() {
         return Length::Long;
@@ -126,8 +127,9 @@ fn allowed(cx: &Context<'_>) -> Length {
     let mut patience =
         mine.map(|g| database.patience(g, me.node, cx.clock.wall_ms(cx.now))).peekable();
     let long = cx.config.times.lease + cx.config.times.margin;
-    match patience.peek().is_some() && patience.all(|patience| patience >= long) {
-        true => Length::Patience,
-        false => Length::Short,
+    if patience.peek().is_some() && patience.all(|patience| patience >= long) {
+        Length::Patience
+    } else {
+        Length::Short
     }
 }

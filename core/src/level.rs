@@ -35,7 +35,8 @@ impl Core {
 
     /// The database was replaced: one of a cluster that speaks more than this release is not used.
     pub(crate) fn check_level(&mut self) {
-        let (level, own) = (self.database.functional_level(), self.config.versions);
+        let level = self.database.functional_level();
+        let own = self.config.versions;
         if level > own.max {
             self.exit(ExitReason::Outdated(format!(
                 "the cluster uses protocol version {level} since 'wolfpack cluster upgrade', but \
@@ -62,8 +63,8 @@ impl Core {
             ));
         }
         let members = self.membership.installed.iter().flat_map(|v| v.members.keys().copied());
-        let (level, possible) =
-            (self.database.functional_level(), self.versions.level(members.clone()));
+        let level = self.database.functional_level();
+        let possible = self.versions.level(members.clone());
         if possible <= level {
             let newest = |n: &NodeId| self.versions.newest(*n) <= level;
             let held: Vec<&str> = members.filter(newest).map(|n| self.name(n)).collect();

@@ -393,7 +393,8 @@ fn tell_changes(cx: &mut Context<'_>, old: Option<&NetworkVerdict>, new: &Networ
         let kind = EventKind::InterfaceState { network: new.network, node, state };
         cx.event(severity, kind, text);
     }
-    let (state, before) = (new.state, old.map(|old| old.state));
+    let state = new.state;
+    let before = old.map(|old| old.state);
     let news = match before {
         Some(before) => before != state,
         None => matches!(state, NetworkState::Partitioned | NetworkState::Down),
@@ -411,8 +412,11 @@ fn tell_changes(cx: &mut Context<'_>, old: Option<&NetworkVerdict>, new: &Networ
 
 /// This machine is too slow for the times in force, or is quick enough again.
 pub(crate) fn tell_delays(cx: &mut Context<'_>, safe: bool, delays: Delays) {
-    let (worst_us, allowed_us) = (micros(delays.worst), micros(delays.allowed));
-    let kind = EventKind::DelaysSafe { safe, worst_us, allowed_us };
+    let kind = EventKind::DelaysSafe {
+        safe,
+        worst_us: micros(delays.worst),
+        allowed_us: micros(delays.allowed),
+    };
     let (severity, text) = if safe {
         (
             Severity::Info,

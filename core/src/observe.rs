@@ -80,7 +80,8 @@ impl Core {
     /// The other members, while this node leads them in a calm view that does not depend on the witness.
     #[must_use]
     pub fn standbys_of_witness(&self) -> Vec<NodeInc> {
-        let (m, me) = (&self.membership, self.config.me);
+        let m = &self.membership;
+        let me = self.config.me;
         let is_calm = self.can_lead() && m.want.is_none() && self.witness.answered();
         let view = m.installed.iter().filter(|view| is_calm && !view.witness_in);
         view.flat_map(|view| view.instances()).filter(|&who| who != me).collect()

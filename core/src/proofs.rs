@@ -34,10 +34,12 @@ impl Core {
 
     fn can_forget(&self, id: ResourceId) -> Result<(), Refusal> {
         let database = &self.database;
-        let Some(resource) = database.resources().get(&id).filter(|_| database.runs_outside(id))
-        else {
+        let Some(resource) = database.resources().get(&id) else {
             return Ok(());
         };
+        if !database.runs_outside(id) {
+            return Ok(());
+        }
         let group = resource.group;
         let owner = database.groups().get(&group).and_then(|g| g.owner);
         let in_view = |who| self.membership.installed.as_ref().is_some_and(|v| v.has(who));

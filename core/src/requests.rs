@@ -21,9 +21,10 @@ impl Core {
     /// A request. `entropy` makes new identities and random placement.
     pub(crate) fn on_call(&mut self, now: Instant, id: u64, entropy: u128, call: &Call) {
         self.asked(call);
-        let answer = match call.request.changes() {
-            true => self.on_change(now, id, entropy, call),
-            false => self.on_question(now, id, &call.request),
+        let answer = if call.request.changes() {
+            self.on_change(now, id, entropy, call)
+        } else {
+            self.on_question(now, id, &call.request)
         };
         if let Some(reply) = answer {
             self.output(Output::Reply { id, reply });
@@ -64,7 +65,8 @@ impl Core {
     }
 
     fn on_change(&mut self, now: Instant, id: u64, entropy: u128, call: &Call) -> Answer {
-        let (request, trial) = (&call.request, call.is_trial());
+        let request = &call.request;
+        let trial = call.is_trial();
         // What ends here saves the last of its files.
         let saves = matches!(request, Request::TreeApply { .. });
         // An evicted node that still waits to hand over may have the only database that is left.

@@ -261,7 +261,8 @@ impl Core {
     fn broadcast_volatile(&mut self, now: Instant, update: Update, cause: Option<EventId>) {
         let Some(l) = &mut self.updates.leading else { return };
         l.volatile_number += 1;
-        let (ballot, number) = (l.ballot, l.volatile_number);
+        let ballot = l.ballot;
+        let number = l.volatile_number;
         for node in l.members.clone() {
             let update = update.clone();
             self.send(node, PeerMessage::Volatile { ballot, number, update, cause });
@@ -293,12 +294,16 @@ impl Core {
         if l.batch.is_some() || l.queue.is_empty() {
             return;
         }
-        let (prev, ballot) = (self.log.last(), l.ballot);
-        let (mut entries, mut bytes, mut decided) = (Vec::new(), 0, Vec::new());
+        let prev = self.log.last();
+        let ballot = l.ballot;
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        let mut decided = Vec::new();
         // Later updates of a batch are checked against the earlier ones: each is applied on trial,
         // and all are taken back, since only committed updates reach the database.
         let mut trial = Undo::begin(&self.database);
-        let (committed, view) = (self.database.row_bytes(), self.membership.installed.as_ref());
+        let committed = self.database.row_bytes();
+        let view = self.membership.installed.as_ref();
         let mut logged = 0;
         while entries.len() < BATCH_MAX
             && bytes < BATCH_BYTES
@@ -318,7 +323,9 @@ impl Core {
             }
             let QueuedUpdate { id, update, cause, bytes: size } = queued;
             let fills = room::fills(&update);
-            if let Some(room) = full.filter(|_| fills) {
+            if let Some(room) = full
+                && fills
+            {
                 decided.push((id, Err(room.too_large(size, committed))));
                 logged = 0;
                 continue;
@@ -332,7 +339,8 @@ impl Core {
             let entry = LogEntry { ballot, seq, wall_ms, request, update, cause };
             let room = room.filter(|_| fills);
             if room.is_some() || !l.queue.is_empty() {
-                let (before, mut own) = (self.database.row_bytes(), Undo::begin(&self.database));
+                let before = self.database.row_bytes();
+                let mut own = Undo::begin(&self.database);
                 // What the check let pass takes effect; if not, the log says so on every node.
                 let _ = self.database.apply_on_trial(&entry, &mut own);
                 let after = self.database.row_bytes();
@@ -445,7 +453,8 @@ impl Core {
             return;
         }
         let Some(batch) = l.batch.take() else { return };
-        let (ballot, seq) = (l.ballot, batch.last);
+        let ballot = l.ballot;
+        let seq = batch.last;
         l.committed = Some((seq, now));
         self.decisions.committed(ballot, seq);
         for node in l.members.clone() {
@@ -464,7 +473,8 @@ impl Core {
 
     /// Applies everything up to `commit` that is in the log, and says so to the leader.
     pub(crate) fn commit_to(&mut self, now: Instant, commit: Seq) {
-        let (mut changes, mut objects) = (Vec::new(), Vec::new());
+        let mut changes = Vec::new();
+        let mut objects = Vec::new();
         // Until a snapshot is durable, the log already continues that snapshot and not this database.
         while self.database.seq() < commit && self.membership.incoming.is_none() {
             let Some(entry) = self.log.get(self.database.seq().next()) else { break };
@@ -491,7 +501,8 @@ impl Core {
         self.log.trim(seq, self.copied_up_to());
         self.publish_standing();
         if let Some(view) = &self.membership.installed {
-            let (ballot, leader) = (view.ballot, view.leader());
+            let ballot = view.ballot;
+            let leader = view.leader();
             let digest = self.database.digest();
             self.send(leader, PeerMessage::Applied { ballot, seq, digest });
         }

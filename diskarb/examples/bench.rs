@@ -186,7 +186,8 @@ fn challenge_of_the_dead(disk: &str, exclusion: Exclusion) -> Result<Duration> {
 /// Commands in a second of idle defence.
 fn idle(disk: &str, exclusion: Exclusion) -> Result<f64> {
     let mut held = Driven::take(disk, exclusion, 6)?;
-    let (begun, before) = (Instant::now(), held.commands);
+    let begun = Instant::now();
+    let before = held.commands;
     while begun.elapsed() < IDLE {
         std::thread::sleep(Duration::from_millis(5));
         held.drive(Input::Deadline)?;
@@ -210,7 +211,9 @@ fn parallel(target: &Target, exclusion: Exclusion, disks: u32, n: usize) -> Resu
         let next = std::thread::scope(|scope| {
             let claims: Vec<_> = (1..=disks)
                 .map(|lun| {
-                    let (disk, go, lease) = (target.disk(lun), &go, &lease);
+                    let disk = target.disk(lun);
+                    let go = &go;
+                    let lease = &lease;
                     scope.spawn(move || {
                         while !go.load(Ordering::Acquire) {
                             std::thread::yield_now();
@@ -319,7 +322,8 @@ impl Target {
         for lun in 1..=DISKS {
             let image = target.dir.join(format!("u{lun}"));
             std::fs::File::create(&image)?.set_len(1 << 20)?;
-            let (lun, image) = (lun.to_string(), image.display().to_string());
+            let lun = lun.to_string();
+            let image = image.display().to_string();
             let new = ["--mode", "logicalunit", "--op", "new", "--tid", "1", "--lun"];
             target.admin(&[&new[..], &[&lun, "-b", &image]].concat())?;
         }

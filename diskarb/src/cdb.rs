@@ -120,13 +120,14 @@ impl Cdb {
     pub(crate) fn write(lba: u64, bytes: usize, block_size: u32, fua: bool) -> Option<Self> {
         let length = u32::try_from(bytes).ok()?;
         let blocks = length.checked_div(block_size)?;
-        (blocks * block_size == length && blocks > 0).then(|| {
-            let mut cdb = Self::transfer(true, lba, blocks, Data::Out(length));
-            if !fua {
-                cdb.bytes[1] = 0;
-            }
-            cdb
-        })
+        if blocks * block_size != length || blocks <= 0 {
+            return None;
+        }
+        let mut cdb = Self::transfer(true, lba, blocks, Data::Out(length));
+        if !fua {
+            cdb.bytes[1] = 0;
+        }
+        Some(cdb)
     }
 
     /// READ or WRITE (SBC-3 sections 5.12 and following): the 10-byte form where it can name the

@@ -210,8 +210,11 @@ impl DataDisk {
             // The former owner's reservation kept it; the first block brings it.
             let end = bench.device.execute(&DiskOp::Read { lba: 0, blocks: 1 }, deadline);
             if !matches!(end, DiskOutcome::Good(_)) {
-                let (what, why) = ("reading the first block", words(&end));
-                return Err(TakeError::Io { disk: disk.to_owned(), what, why });
+                return Err(TakeError::Io {
+                    disk: disk.to_owned(),
+                    what: "reading the first block",
+                    why: words(&end),
+                });
             }
         }
         let capacity = bench.device.capacity();
@@ -407,8 +410,17 @@ impl Bench {
         let arbiter = Arbiter::new(wolfpack_types::Instant::ZERO, claim);
         let paths_at = epoch + PATHS_EVERY;
         let changes = find::changes();
-        let (waiting, session_heard) = (Arc::default(), epoch);
-        Self { device, arbiter, host, deadline, waiting, session_heard, epoch, paths_at, changes }
+        Self {
+            device,
+            arbiter,
+            host,
+            deadline,
+            waiting: Arc::default(),
+            session_heard: epoch,
+            epoch,
+            paths_at,
+            changes,
+        }
     }
 
     fn now(&self) -> wolfpack_types::Instant {
@@ -621,9 +633,10 @@ impl DiskThread {
             }
             Ask::Confirm => {
                 self.bench.defend(true).map_err(Trouble::Lost)?;
-                match self.bench.arbiter.confirmed() {
-                    true => Ok(Vec::new()),
-                    false => Err(Trouble::Failed(IoError::Silent)),
+                if self.bench.arbiter.confirmed() {
+                    Ok(Vec::new())
+                } else {
+                    Err(Trouble::Failed(IoError::Silent))
                 }
             }
             Ask::Release => Ok(Vec::new()),
@@ -696,7 +709,8 @@ impl DiskThread {
         op: &DiskOp,
         authority: Option<&Authority>,
     ) -> Result<Vec<u8>, Trouble> {
-        let (begun, mut aborts) = (Instant::now(), 0);
+        let begun = Instant::now();
+        let mut aborts = 0;
         let failed = |why| Err(Trouble::Failed(IoError::Failed { what, why }));
         loop {
             if authority.is_some_and(|may| !may()) {

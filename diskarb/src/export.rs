@@ -168,7 +168,8 @@ fn connection(stream: UnixStream, service: Service) -> io::Result<(UnixStream, J
 }
 
 fn serve(stream: &UnixStream, service: &Service) -> io::Result<()> {
-    let (mut from, mut to) = (BufReader::new(stream), stream);
+    let mut from = BufReader::new(stream);
+    let mut to = stream;
     if negotiate(&mut from, &mut to, service.disk.size())? {
         transmit(&mut from, &mut to, service)?;
     }
@@ -191,7 +192,8 @@ fn negotiate(from: &mut impl Read, to: &mut impl Write, size: u64) -> io::Result
         if nbd::u64_of(from)? != nbd::OPTION_MAGIC {
             return Err(nbd::nonsense("no option"));
         }
-        let (option, length) = (nbd::u32_of(from)?, nbd::u32_of(from)?);
+        let option = nbd::u32_of(from)?;
+        let length = nbd::u32_of(from)?;
         if length > nbd::OPTION_MAX {
             return Err(nbd::nonsense("an option too long"));
         }
@@ -269,7 +271,9 @@ fn transmit(from: &mut impl Read, to: &mut impl Write, service: &Service) -> io:
         }
         let _flags = nbd::u16_of(from)?;
         let kind = nbd::u16_of(from)?;
-        let (cookie, offset, length) = (nbd::u64_of(from)?, nbd::u64_of(from)?, nbd::u32_of(from)?);
+        let cookie = nbd::u64_of(from)?;
+        let offset = nbd::u64_of(from)?;
+        let length = nbd::u32_of(from)?;
         // The data of a write that is too long would have to be read away: close instead.
         if kind == nbd::CMD_WRITE && length > REQUEST_BYTES_MAX {
             return Err(nbd::nonsense("a write too long"));

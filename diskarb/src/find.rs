@@ -96,15 +96,18 @@ impl Sysfs {
             return None;
         }
         let sectors: u64 = line(&dir.join("size"))?.parse().ok()?;
-        let (vendor, model) = (line(&dir.join("device/vendor")), line(&dir.join("device/model")));
-        let (vendor, model) = (vendor.unwrap_or_default(), model.unwrap_or_default());
+        let vendor = line(&dir.join("device/vendor"));
+        let model = line(&dir.join("device/model"));
+        let vendor = vendor.unwrap_or_default();
+        let model = model.unwrap_or_default();
         let (reach, id) = if name.starts_with("sd") {
             // Peripheral device type 0: a disk.
             if line(&dir.join("device/type"))? != "0" {
                 return None;
             }
             let page = |name: &str| bytes(&dir.join("device").join(name)).unwrap_or_default();
-            let (page83, page80) = (page("vpd_pg83"), page("vpd_pg80"));
+            let page83 = page("vpd_pg83");
+            let page80 = page("vpd_pg80");
             (Reach::Scsi, parse_id(&page83, &page80, (&vendor, &model)))
         } else if name.starts_with("nvme") {
             (Reach::Nvme, nvme_id(&line(&dir.join("wwid"))?))

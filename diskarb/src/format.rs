@@ -193,7 +193,8 @@ pub fn prepare_as(
     needed: u64,
 ) -> Result<Ready, PrepareError> {
     claim.check();
-    let (disk, capacity) = (device.describe().to_owned(), device.capacity());
+    let disk = device.describe().to_owned();
+    let capacity = device.capacity();
     let cluster = claim.register;
     let id = device.identity().id.clone().filter(DiskId::is_unique);
     let Some(layout) = Layout::fitting(cluster, capacity.block_size, MAX_NODES, capacity.blocks)

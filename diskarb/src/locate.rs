@@ -87,9 +87,10 @@ fn by_id(sysfs: &Sysfs, id: &DiskId) -> Result<Located, LocateError> {
         ([], [only]) => located(only),
         ([joined], paths) => {
             let slaves = sysfs.slaves(&joined.name);
-            match paths.iter().all(|p| slaves.contains(&p.name)) {
-                true => located(joined),
-                false => Err(ambiguous(id, &own)),
+            if paths.iter().all(|p| slaves.contains(&p.name)) {
+                located(joined)
+            } else {
+                Err(ambiguous(id, &own))
             }
         }
         _ => Err(ambiguous(id, &own)),

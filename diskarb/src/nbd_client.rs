@@ -45,8 +45,10 @@ impl NbdClient {
     fn await_go(stream: &mut UnixStream) -> io::Result<u64> {
         let mut size = None;
         loop {
-            let (magic, option) = (nbd::u64_of(stream)?, nbd::u32_of(stream)?);
-            let (kind, length) = (nbd::u32_of(stream)?, nbd::u32_of(stream)?);
+            let magic = nbd::u64_of(stream)?;
+            let option = nbd::u32_of(stream)?;
+            let kind = nbd::u32_of(stream)?;
+            let length = nbd::u32_of(stream)?;
             if magic != nbd::REPLY_MAGIC || option != nbd::OPT_GO || length > nbd::OPTION_MAX {
                 return Err(nbd::nonsense("no reply to an option"));
             }
@@ -118,7 +120,8 @@ impl NbdClient {
         out.extend_from_slice(&length.to_be_bytes());
         out.extend_from_slice(data);
         self.stream.write_all(&out)?;
-        let (magic, error) = (nbd::u32_of(&mut self.stream)?, nbd::u32_of(&mut self.stream)?);
+        let magic = nbd::u32_of(&mut self.stream)?;
+        let error = nbd::u32_of(&mut self.stream)?;
         if magic != nbd::SIMPLE_REPLY_MAGIC || nbd::u64_of(&mut self.stream)? != self.cookie {
             return Err(nbd::nonsense("no reply to the request"));
         }

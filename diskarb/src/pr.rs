@@ -52,7 +52,8 @@ fn word(data: &[u8], at: usize) -> Result<u32, PrDataError> {
 /// # Errors
 /// The bytes cannot be such an answer.
 pub fn parse_keys(data: &[u8]) -> Result<Keys, PrDataError> {
-    let (generation, length) = (word(data, 0)?, word(data, 4)?);
+    let generation = word(data, 0)?;
+    let length = word(data, 4)?;
     if !length.is_multiple_of(8) {
         return Err(PrDataError::Ragged(length));
     }
@@ -67,7 +68,8 @@ pub fn parse_keys(data: &[u8]) -> Result<Keys, PrDataError> {
 /// # Errors
 /// The bytes cannot be such an answer.
 pub fn parse_reservation(data: &[u8]) -> Result<Held, PrDataError> {
-    let (generation, length) = (word(data, 0)?, word(data, 4)?);
+    let generation = word(data, 0)?;
+    let length = word(data, 4)?;
     if length == 0 {
         return Ok(Held { generation, by: None });
     }

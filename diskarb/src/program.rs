@@ -62,7 +62,8 @@ impl Session {
         wolfpack_host::trust::program(path, 0)?;
         let start = || {
             let (ours, theirs) = UnixStream::pair()?;
-            let (input, output) = (OwnedFd::from(theirs.try_clone()?), OwnedFd::from(theirs));
+            let input = OwnedFd::from(theirs.try_clone()?);
+            let output = OwnedFd::from(theirs);
             #[expect(
                 clippy::disallowed_methods,
                 reason = "the witness's program stays, and answers on a socket"
@@ -140,18 +141,19 @@ struct Program {
 
 /// Opens it; none if the name is of another kind.
 pub(crate) fn open(place: &str, naming: &Naming) -> Option<Result<Device, OpenError>> {
-    place.starts_with(PROGRAM_WITNESS).then(|| {
-        let mut program = Program {
-            place: place.to_owned(),
-            naming: *naming,
-            session: None,
-            late: false,
-            blocks: 0,
-            blank: false,
-            identity: Identity { product: "program".to_owned(), ..Identity::default() },
-        };
-        program.reconnect().map(|()| Box::new(program) as Device)
-    })
+    if !place.starts_with(PROGRAM_WITNESS) {
+        return None;
+    }
+    let mut program = Program {
+        place: place.to_owned(),
+        naming: *naming,
+        session: None,
+        late: false,
+        blocks: 0,
+        blank: false,
+        identity: Identity { product: "program".to_owned(), ..Identity::default() },
+    };
+    Some(program.reconnect().map(|()| Box::new(program) as Device))
 }
 
 impl ScsiDevice for Program {

@@ -656,7 +656,8 @@ fn last_block(spec: &DiskSpec, device: &mut Device) -> Result<(u64, Vec<u8>), St
 
 /// A command. It is repeated after unit attentions, which report earlier events, and after "not now".
 fn run(device: &mut Device, op: &DiskOp) -> DiskOutcome {
-    let (until, mut attentions) = (Instant::now() + PATIENCE, 0);
+    let until = Instant::now() + PATIENCE;
+    let mut attentions = 0;
     loop {
         match device.execute(op, DEADLINE) {
             DiskOutcome::UnitAttention { .. } if attentions < TRIES => attentions += 1,

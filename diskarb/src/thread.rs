@@ -320,7 +320,9 @@ impl Driver {
 
     fn rest_before(&mut self, command: &RegisterCommand) {
         let is_idle = matches!(command, RegisterCommand::Renew { view, .. } if !view.witness_in);
-        if let Some((over, until)) = self.rest.take().filter(|_| is_idle) {
+        if let Some((over, until)) = self.rest.take()
+            && is_idle
+        {
             let mut first = Select::new();
             first.recv(&over);
             first.recv(&self.inbox);
@@ -559,9 +561,10 @@ impl Driver {
         }
         self.unready = fails;
         let disk = self.shown();
-        self.tell(match fails {
-            true => RegisterNotice::DiskLost { disk, why: words(outcome) },
-            false => RegisterNotice::DiskBack { disk },
+        self.tell(if fails {
+            RegisterNotice::DiskLost { disk, why: words(outcome) }
+        } else {
+            RegisterNotice::DiskBack { disk }
         });
     }
 
@@ -579,7 +582,9 @@ impl Driver {
     /// Opens the disk beside this thread, so that commands are answered meanwhile.
     fn start_opening(&self) -> Path {
         let (result, opening) = crossbeam_channel::bounded(1);
-        let (disk, naming, known) = (self.disk.clone(), self.naming, self.known.clone());
+        let disk = self.disk.clone();
+        let naming = self.naming;
+        let known = self.known.clone();
         let connector = std::thread::Builder::new().name("register-open".into());
         // It ends by itself within the connect timeout, but for a share that hangs: then there is one
         // such thread, not more. A result that nobody takes is dropped.

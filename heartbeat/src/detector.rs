@@ -515,7 +515,8 @@ impl Detector {
     /// Sends the probes that are due. A suspected peer is probed on all paths until it answers or
     /// becomes unreachable; a hint causes probes on its own path only.
     fn probe_suspects(&mut self) {
-        let (now, period) = (self.now, self.probe_period());
+        let now = self.now;
+        let period = self.probe_period();
         let mut due = std::mem::take(&mut self.due);
         for peer in self.peers.values_mut() {
             if peer.next_probe.is_some_and(|at| now >= at) {

@@ -173,7 +173,8 @@ impl Lease {
         grants.clear();
         grants.extend(std::iter::once(own).chain(voters).chain(register));
         grants.sort_unstable_by(|a, b| b.cmp(a));
-        let (mut votes, all) = (0, table.total());
+        let mut votes = 0;
+        let all = table.total();
         for &mut (until, weight) in grants {
             votes += weight;
             if 2 * votes > all {

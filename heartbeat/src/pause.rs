@@ -92,7 +92,8 @@ impl PauseWatch {
         times: &Times,
     ) -> Option<Duration> {
         let offset = offset(now, clock);
-        let (lease, needed) = (times.lease, times.misses);
+        let lease = times.lease;
+        let needed = times.misses;
         // Heartbeats that arrive at nearly the same time may share one delay, so count them once.
         if now.since(self.last) >= times.heartbeat / 2 {
             self.readings = self.readings.saturating_add(1);

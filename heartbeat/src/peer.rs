@@ -279,7 +279,8 @@ impl Peer {
         times: &Times,
         notices: &mut Vec<HeartbeatNotice>,
     ) {
-        let (node, detect) = (self.node, times.detect());
+        let node = self.node;
+        let detect = times.detect();
         for (&network, path) in &mut self.paths {
             if path.up != Some(false) && now >= path.silent_since() + detect {
                 path.up = Some(false);

@@ -63,9 +63,11 @@ pub(crate) const fn is_draining(address: &Assigned) -> bool {
 /// # Errors
 /// `nft` refuses, or the former owner cannot be reached in the family of the address.
 pub fn pass_back(address: &Address, former: IpAddr, span: Duration) -> Result<(), IpError> {
-    let (former, address) = (next_hop(address, former)?, address.ip());
+    let former = next_hop(address, former)?;
+    let address = address.ip();
     let (ip, kind) = if address.is_ipv4() { ("ip", "ipv4_addr") } else { ("ip6", "ipv6_addr") };
-    let (table, ms) = (format!("{ip} {}", table(address)), span.as_millis());
+    let table = format!("{ip} {}", table(address));
+    let ms = span.as_millis();
     // A saved firewall brings a timeout back, but not a date.
     let end = (UNIX_EPOCH.elapsed().unwrap_or_default() + span).as_secs() + 1;
     let flow = format!("{ip} saddr . tcp sport . tcp dport");

@@ -177,8 +177,10 @@ impl Filter {
 
     pub(crate) fn drain(&mut self, ip: IpAddr, valid: Option<Duration>) -> Result<(), IpError> {
         let table = self.table.clone();
-        for place in places(&table, Set::Owned, ip).into_iter().filter(|_| valid.is_some()) {
-            self.get(place, &Key::address(ip))?.ok_or(IpError::NotOwned { ip })?;
+        if valid.is_some() {
+            for place in places(&table, Set::Owned, ip).into_iter() {
+                self.get(place, &Key::address(ip))?.ok_or(IpError::NotOwned { ip })?;
+            }
         }
         self.enter("draining", ip, valid.filter(|&valid| valid >= LEASE_MIN))
     }

@@ -52,8 +52,9 @@ fn parse(body: &[u8]) -> Option<Flow> {
     let (&[family, ..], entry) = body.split_first_chunk::<4>()?;
     nested(entry, &TCP_STATE)?.first().filter(|state| OPEN.contains(state))?;
     let tuple = nested(entry, &[ORIGINAL])?;
-    let (client, own, server) =
-        (end(tuple, SOURCE)?, end(tuple, DESTINATION)?, end(nested(entry, &[REPLY])?, SOURCE)?);
+    let client = end(tuple, SOURCE)?;
+    let own = end(tuple, DESTINATION)?;
+    let server = end(nested(entry, &[REPLY])?, SOURCE)?;
     let connection =
         Connection { port: own.port(), client: client.ip(), client_port: client.port() };
     (server != own).then(|| Flow {
@@ -93,7 +94,8 @@ pub(crate) fn for_each(mut each: impl FnMut(Flow)) -> Result<(), IpError> {
 /// # Errors
 /// The kernel refuses.
 pub fn reset_clients_of(front: SocketAddr, server: SocketAddr) -> Result<(), IpError> {
-    let (mut all, mut channel) = (Vec::new(), Channel::open(NETLINK_NETFILTER, WHAT)?);
+    let mut all = Vec::new();
+    let mut channel = Channel::open(NETLINK_NETFILTER, WHAT)?;
     for_each(|flow| {
         all.extend(
             ((flow.address, flow.connection.port, flow.server)

@@ -46,11 +46,14 @@ pub fn knock(to: SocketAddr) -> io::Result<Answer> {
     let reserved = Socket::new(Domain::for_address(to), Type::STREAM, None)?;
     reserved.bind(&SocketAddr::new(from, 0).into())?;
     let port = local(&reserved)?.port();
-    let (mut socket, mut packet) = (open(from)?, [0; 80]);
+    let mut socket = open(from)?;
+    let mut packet = [0; 80];
     // A raw socket gets a copy of all TCP traffic; with its IP header only in IPv4.
     let start: u8 = if to.is_ipv4() { 20 } else { 0 };
     let ports = u32::from(to.port()) << 16 | u32::from(port);
-    let (load_word, jump_if_equal, keep) = (0x20, 0x15, 0x06);
+    let load_word = 0x20;
+    let jump_if_equal = 0x15;
+    let keep = 0x06;
     socket.attach_filter(&[
         SockFilter::new(load_word, 0, 0, start.into()),
         SockFilter::new(jump_if_equal, 0, 1, ports),

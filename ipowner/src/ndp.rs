@@ -93,7 +93,8 @@ pub(crate) fn parse(bytes: &[u8]) -> Option<Ndp> {
     let (head, rest) = bytes.split_first_chunk::<IP_BYTES>()?;
     let icmp = rest.get(..usize::from(u16::from_be_bytes([head[4], head[5]])))?;
     let ip = |bytes: &[u8]| <[u8; 16]>::try_from(bytes).ok().map(Ipv6Addr::from);
-    let (from, to) = (ip(&head[8..24])?, ip(&head[24..40])?);
+    let from = ip(&head[8..24])?;
+    let to = ip(&head[24..40])?;
     let good = head[0] >> 4 == 6 && head[6] == ICMP && head[7] == 255 && icmp.len() >= 24;
     if !good || icmp[1] != 0 || checksum(from, to, icmp) != 0 {
         return None;

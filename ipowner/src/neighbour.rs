@@ -78,8 +78,13 @@ impl Neighbours {
                 }),
             };
             if let Some((ip, mac, claim)) = word {
-                let (interface, outgoing) = (received.interface, received.outgoing);
-                return Ok(Some(Word { ip, mac, interface, claim, outgoing }));
+                return Ok(Some(Word {
+                    ip,
+                    mac,
+                    interface: received.interface,
+                    claim,
+                    outgoing: received.outgoing,
+                }));
             }
         }
         Ok(None)

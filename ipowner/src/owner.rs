@@ -168,7 +168,8 @@ impl IpOwner {
     /// # Errors
     /// No such interface; no filter.
     pub fn surroundings(&mut self, interface: &str) -> Result<(bool, Vec<Subnet>), IpError> {
-        let (link, mut all) = (self.route.link(interface)?, self.route.addresses()?);
+        let link = self.route.link(interface)?;
+        let mut all = self.route.addresses()?;
         let claims = self.claimed()?;
         all.retain(|a| {
             a.interface == link.index && claims.binary_search_by_key(&a.ip, |c| c.ip).is_err()
@@ -339,7 +340,8 @@ impl IpOwner {
     pub fn step_back(&mut self, address: &Address) -> Result<(), IpError> {
         let ip = address.ip();
         let Some(subnet) = ipv4_subnet(ip, address.prefix()) else { return Ok(()) };
-        let (link, mut all) = (self.route.link(address.interface())?, self.route.addresses()?);
+        let link = self.route.link(address.interface())?;
+        let mut all = self.route.addresses()?;
         all.retain(|a| a.interface == link.index && a.ip.is_ipv4());
         // Where no subnet has the gateway, the first address of the interface is the source.
         if all.iter().any(|a| a.prefix < 32) {

@@ -13,8 +13,8 @@ impl Table {
     /// # Errors
     /// `nft` refuses.
     pub fn guard(&mut self, ports: &BTreeSet<u16>) -> Result<(), IpError> {
-        let (table, ports) =
-            (&self.name, Vec::from_iter(ports.iter().map(u16::to_string)).join(", "));
+        let table = &self.name;
+        let ports = Vec::from_iter(ports.iter().map(u16::to_string)).join(", ");
         let shut = |end: &str| {
             format!("meta l4proto {{ tcp, udp }} th {end} {{ {ports} }} meta l4proto != @leased")
         };

@@ -270,7 +270,9 @@ fn way(frame: &Frame<'_>) -> Option<(u32, Way)> {
     if route.header.kind != RouteType::Unicast || route.header.protocol == RouteProtocol::Kernel {
         return None;
     }
-    let (mut interface, mut ip, mut gateway) = (None, None, None);
+    let mut interface = None;
+    let mut ip = None;
+    let mut gateway = None;
     for attribute in route.attributes {
         match attribute {
             RouteAttribute::Gateway(RouteAddress::Inet(by)) => gateway = Some(by.into()),
@@ -296,7 +298,7 @@ fn read_link(body: &[u8]) -> Option<Link> {
     let header = LinkHeader::parse(body).ok()?;
     let all = body.get(size_of::<libc::ifinfomsg>()..)?;
     let ethernet = header.link_layer_type == LinkLayerType::Ether;
-    let mac = attribute(all, libc::IFLA_ADDRESS).filter(|_| ethernet);
+    let mac = if ethernet { attribute(all, libc::IFLA_ADDRESS) } else { None };
     let kind = attribute(all, libc::IFLA_LINKINFO);
     let kind = kind.and_then(|info| attribute(info, libc::IFLA_INFO_KIND)).map(text);
     let lower = attribute(all, libc::IFLA_LINK).and_then(|index| parse_u32(index).ok());

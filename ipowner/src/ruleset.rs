@@ -49,7 +49,8 @@ impl Ruleset {
     /// # Errors
     /// The kernel refuses.
     pub fn fingerprint(&mut self, table: &str) -> Result<Option<u64>, IpError> {
-        let (mut tables, mut hasher) = (self.dump(GET_TABLE, None)?, DefaultHasher::new());
+        let mut tables = self.dump(GET_TABLE, None)?;
+        let mut hasher = DefaultHasher::new();
         tables.retain(|found| name(found).is_some_and(|name| name == table));
         (&tables, self.dump(GET_RULE, Some(table))?).hash(&mut hasher);
         Ok((!tables.is_empty()).then(|| hasher.finish()))

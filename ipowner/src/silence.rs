@@ -133,8 +133,10 @@ impl Silence {
     /// # Errors
     /// As [`Self::begin`].
     pub fn rehearse(&mut self) -> Result<(), IpError> {
-        let ((name, hook), nobody) = (CHAINS[0], CgroupId { level: 1, inode: 0 });
-        let (chain, rule) = (Step::AddChain(name, hook), Step::AddRule(name, nobody));
+        let (name, hook) = CHAINS[0];
+        let nobody = CgroupId { level: 1, inode: 0 };
+        let chain = Step::AddChain(name, hook);
+        let rule = Step::AddRule(name, nobody);
         self.commit(BLOCKING, TABLE, &[Step::AddTable, chain, rule, Step::DeleteTable])
     }
 

@@ -81,7 +81,8 @@ impl SynListener {
     /// Those that other machines have sent since the last call.
     #[must_use]
     pub fn take(&self) -> Vec<Syn> {
-        let (mut all, mut buffer) = (Vec::new(), [0; 128]);
+        let mut all = Vec::new();
+        let mut buffer = [0; 128];
         for socket in &self.0 {
             for _ in 0..BATCH {
                 let Ok(Some(received)) = socket.receive(&mut buffer) else { break };

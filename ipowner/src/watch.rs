@@ -179,7 +179,8 @@ impl Watch {
         if !self.is_reordered {
             return Ok(Vec::new());
         }
-        let (mut interfaces, mut subnets) = (BTreeSet::new(), BTreeSet::new());
+        let mut interfaces = BTreeSet::new();
+        let mut subnets = BTreeSet::new();
         let mut all = self.route.addresses()?;
         self.is_reordered = false;
         all.retain(|a| {

@@ -168,7 +168,8 @@ impl Node {
             config.networks.first().map(|n| n.peers.keys().copied().collect()).unwrap_or_default();
         let (notify, events) = bounded(QUEUE);
         let driver = start(config, Box::new(|_| {}), notify)?;
-        let (notes, since) = (Notes::default(), StdInstant::now());
+        let notes = Notes::default();
+        let since = StdInstant::now();
         let early = VecDeque::new();
         Ok(Self { driver, events, peers, notes, since, early, watch: false })
     }
@@ -268,7 +269,8 @@ impl Node {
     }
 
     fn tell(&self) {
-        let (n, stats) = (&self.notes, self.driver.stats());
+        let n = &self.notes;
+        let stats = self.driver.stats();
         let ms = |at: Option<u128>| at.map_or_else(|| "null".to_owned(), |ms| ms.to_string());
         println!(
             "{{\"suspected\":{},\"unreachable\":{},\"stalls\":{},\"unsafe_at_ms\":{},\
@@ -326,7 +328,8 @@ fn message(kind: u8, size: usize) -> Vec<u8> {
 fn flood(options: &Options, node: &mut Node) -> Result<(), Failure> {
     node.ready()?;
     let size = usize::try_from(options.number("size", 64)?)?;
-    let (bytes, span) = (message(DATA, size), options.seconds()?);
+    let bytes = message(DATA, size);
+    let span = options.seconds()?;
     let begin = StdInstant::now();
     let mut sent = 0_u64;
     while begin.elapsed() < span {
@@ -362,7 +365,8 @@ fn flood(options: &Options, node: &mut Node) -> Result<(), Failure> {
 fn ring(options: &Options, node: &mut Node) -> Result<(), Failure> {
     node.ready()?;
     let size = usize::try_from(options.number("size", 64)?)?;
-    let (count, pause) = (options.number("count", 1000)?, options.number("pause_ms", 0)?);
+    let count = options.number("count", 1000)?;
+    let pause = options.number("pause_ms", 0)?;
     let mut spans = Vec::new();
     for n in 0..count {
         if pause > 0 {
@@ -391,7 +395,8 @@ fn ring(options: &Options, node: &mut Node) -> Result<(), Failure> {
 fn answer(node: &mut Node) -> Result<(), Failure> {
     node.ready()?;
     // Until it is ended by whoever started it.
-    let (end, mut got) = (StdInstant::now() + LIFE_MAX, 0_u64);
+    let end = StdInstant::now() + LIFE_MAX;
+    let mut got = 0_u64;
     while let Some((from, mut bytes)) = node.next(end)? {
         match bytes.first() {
             Some(&DATA) => got += 1,
@@ -413,7 +418,8 @@ fn answer(node: &mut Node) -> Result<(), Failure> {
 
 /// Nodes `id` to `last` in this process.
 fn crowd(options: &Options, nodes: u8) -> Result<(), Failure> {
-    let (first, last) = (options.number("id", 2)?, options.number("last", 2)?);
+    let first = options.number("id", 2)?;
+    let last = options.number("last", 2)?;
     let mut all = Vec::new();
     for id in first..=last {
         all.push(Node::start(options.config(u8::try_from(id)?, nodes)?)?);
@@ -435,10 +441,13 @@ fn garbage(options: &Options) -> Result<(), Failure> {
     let to = (options.text("to")?, u16::try_from(options.number("port", 3343)?)?);
     let socket = UdpSocket::bind(options.0.get("from").map_or("0.0.0.0:0", String::as_str))?;
     socket.connect(to)?;
-    let (rate, end) = (options.number("rate", 200_000)?, StdInstant::now() + options.seconds()?);
+    let rate = options.number("rate", 200_000)?;
+    let end = StdInstant::now() + options.seconds()?;
     println!("ready");
-    let (begin, mut sent, mut refused, mut dice) =
-        (StdInstant::now(), 0_u64, 0_u64, 0x9e37_79b9_7f4a_7c15_u64);
+    let begin = StdInstant::now();
+    let mut sent = 0_u64;
+    let mut refused = 0_u64;
+    let mut dice = 0x9e37_79b9_7f4a_7c15_u64;
     while StdInstant::now() < end {
         let micros = u64::try_from(begin.elapsed().as_micros())?;
         let due = micros.saturating_mul(rate) / 1_000_000;

@@ -7,7 +7,8 @@ const DIGITS: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
 #[must_use]
 pub fn encode(bytes: &[u8]) -> String {
     let mut text = String::new();
-    let (mut held, mut bits) = (0_u32, 0);
+    let mut held = 0_u32;
+    let mut bits = 0;
     for &byte in bytes {
         held = held << 8 | u32::from(byte);
         bits += 8;
@@ -27,7 +28,8 @@ pub fn encode(bytes: &[u8]) -> String {
 #[must_use]
 pub fn decode(text: &str) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(text.len());
-    let (mut held, mut bits) = (0_u32, 0);
+    let mut held = 0_u32;
+    let mut bits = 0;
     for digit in text.bytes() {
         let value = DIGITS.iter().position(|&d| d == digit.to_ascii_lowercase())?;
         held = held << 5 | u32::try_from(value).ok()?;

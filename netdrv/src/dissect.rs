@@ -108,8 +108,8 @@ impl Dissector {
         let header = &datagram.header;
         if let (Some(cluster), Some(to)) = (&self.cluster, header.to) {
             let known = cluster.generations().find(|(name, _)| *name == header.session);
-            let (own, theirs) =
-                (NodeKey::derived(cluster, header.from), NodeKey::derived(cluster, to));
+            let own = NodeKey::derived(cluster, header.from);
+            let theirs = NodeKey::derived(cluster, to);
             let shared = own.agree(&theirs.public());
             let verdict = match known.zip(shared) {
                 None => "encrypted with a generation of the cluster key that was not given",

@@ -186,8 +186,13 @@ pub fn start_with_bell(
         Err(DriverError::System { what: "the network driver did not start", source })
     };
     outcome.recv().unwrap_or_else(|_| died())?;
-    let (corked, owes_wake) = (AtomicBool::new(false), AtomicBool::new(false));
-    Ok(Driver { shared, commands, corked, owes_wake, thread: Some(thread) })
+    Ok(Driver {
+        shared,
+        commands,
+        corked: AtomicBool::new(false),
+        owes_wake: AtomicBool::new(false),
+        thread: Some(thread),
+    })
 }
 
 /// What the configuration file's parser cannot know to be wrong.
@@ -206,7 +211,8 @@ fn check(config: &DriverConfig) -> Result<(), DriverError> {
     let mut seen = BTreeMap::new();
     for network in &config.networks {
         if let Some(other) = seen.insert(network.id, &network.name) {
-            let (name, id) = (&network.name, network.id.0);
+            let name = &network.name;
+            let id = network.id.0;
             let what = format!("networks '{other}' and '{name}' have the same number {id}");
             return Err(DriverError::Config(what));
         }
@@ -286,7 +292,8 @@ impl Driver {
     /// A key that agrees with nobody, or an address of the wrong kind for its network.
     pub fn meet(&self, peer: NewPeer) -> Result<(), DriverError> {
         if NodeKey::from_bytes([1; 32]).agree(&peer.key).is_none() {
-            let (node, key) = (peer.node, peer.key);
+            let node = peer.node;
+            let key = peer.key;
             return Err(DriverError::Config(format!(
                 "the public key {key} of node {node} is invalid"
             )));

@@ -258,7 +258,9 @@ impl Loop {
     }
 
     fn receive_batch(&mut self) -> std::io::Result<usize> {
-        let (engine, links, shared) = (&mut self.engine, &mut self.links, &self.shared);
+        let engine = &mut self.engine;
+        let links = &mut self.links;
+        let shared = &self.shared;
         let mut interrupted = Interrupted::default();
         let mut told = std::mem::take(&mut self.unread);
         let received = self.port.process(&mut |happened| match happened {
@@ -315,7 +317,8 @@ impl Loop {
         }
         if let Some(netlink) = &self.netlink {
             let look = |name: &str, address| netlink.look(name, address);
-            let (port, engine) = (&mut self.port, &mut self.engine);
+            let port = &mut self.port;
+            let engine = &mut self.engine;
             self.links.follow(look, port, engine, now, &mut self.fresh);
         }
         self.plan_look(now);

@@ -89,7 +89,8 @@ pub fn packet(data: &[u8]) {
     let _ = Datagram::parse(data);
     let (engine, said) = prepared();
     let mut engine = engine.clone();
-    let (now, source) = (START + Duration::from_secs(1), Ipv4Addr::new(10, 0, 0, 2).into());
+    let now = START + Duration::from_secs(1);
+    let source = Ipv4Addr::new(10, 0, 0, 2).into();
     let mut rest = data;
     while let Some((&length, after)) = rest.split_first() {
         if length > 240
@@ -129,7 +130,8 @@ fn strangers() -> &'static (Sessions, Vec<u8>, Sessions) {
                 START,
             )
         };
-        let (mut one, two) = (sessions(1, 2, 1), sessions(2, 1, 2));
+        let mut one = sessions(1, 2, 1);
+        let two = sessions(2, 1, 2);
         let mut out = Vec::new();
         one.seal_hello(&mut out, NET, node(2));
         (one, out, two)
@@ -145,7 +147,8 @@ pub fn hello(data: &[u8]) {
         assert_eq!(hello.encode()[..], *data);
     }
     let (one, first, two) = strangers();
-    let (mut one, mut out) = (one.clone(), first.clone());
+    let mut one = one.clone();
+    let mut out = first.clone();
     let (generation, mac) = two.hello_key(node(1)).expect("a peer");
     for (n, body) in data.chunks(Hello::BYTES).enumerate() {
         let mut body = body.to_vec();
@@ -184,7 +187,9 @@ pub fn stream(data: &[u8]) {
     let mut stream = Stream::new(BTreeMap::from([(NET, 0)]));
     stream.send(Class::Control, vec![1; 5000]);
     stream.send(Class::Bulk, vec![2; 5000]);
-    let (mut rest, mut now, mut out) = (data, START, Vec::new());
+    let mut rest = data;
+    let mut now = START;
+    let mut out = Vec::new();
     while let Some((&[low, high], after)) = rest.split_first_chunk() {
         let length = usize::from(u16::from_le_bytes([low, high]));
         let (body, after) = after.split_at((length & 0x7ff).min(after.len()));

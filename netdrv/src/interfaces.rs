@@ -85,7 +85,9 @@ impl Interfaces {
             self.addresses.retain(|&(of, _)| of != index);
             return Some(());
         }
-        let (mut name, mut others, mut mtu) = (None, Vec::new(), None);
+        let mut name = None;
+        let mut others = Vec::new();
+        let mut mtu = None;
         for (kind, value) in Attributes(attributes) {
             match kind {
                 IFLA_IFNAME => {
@@ -100,7 +102,8 @@ impl Interfaces {
             }
         }
         let running = flags & (IFF_UP | IFF_RUNNING) == IFF_UP | IFF_RUNNING;
-        let (name, mtu) = (name?, mtu.unwrap_or_default());
+        let name = name?;
+        let mtu = mtu.unwrap_or_default();
         self.interfaces.insert(index, Interface { name, others, running, mtu });
         Some(())
     }
@@ -110,7 +113,9 @@ impl Interfaces {
         let (header, attributes) = body.split_at_checked(8)?;
         let &[_, _, flags, _, ..] = header else { return None };
         let index = u32::from_ne_bytes(header.get(4..8)?.try_into().ok()?);
-        let (mut local, mut address, mut flags) = (None, None, u32::from(flags));
+        let mut local = None;
+        let mut address = None;
+        let mut flags = u32::from(flags);
         for (kind, value) in Attributes(attributes) {
             match kind {
                 IFA_LOCAL => local = ip(value),

@@ -110,7 +110,8 @@ impl Caller {
     /// An end with the token's secret and the machine's static key.
     #[must_use]
     pub fn new(end: End, secret: &TokenSecret, fixed: NodeKey, fresh: &Fresh) -> Self {
-        let (mut salt, mut seed) = ([0; 16], Key::new([0; 32]));
+        let mut salt = [0; 16];
+        let mut seed = Key::new([0; 32]);
         salt.copy_from_slice(&fresh[..16]);
         seed.copy_from_slice(&fresh[16..]);
         let offer = NodeKey::from_bytes(*seed);
@@ -155,8 +156,13 @@ impl Caller {
             their_generation: &self.psk,
         };
         let agreement = agree(ClusterId(Guid(0)), &mine, &theirs, &secrets)?;
-        let (send, receive) = (agreement.send, agreement.receive);
-        Some(Channel { send, receive, sent: 0, received: 0, peer: theirs.fixed })
+        Some(Channel {
+            send: agreement.send,
+            receive: agreement.receive,
+            sent: 0,
+            received: 0,
+            peer: theirs.fixed,
+        })
     }
 }
 

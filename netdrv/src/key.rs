@@ -121,13 +121,17 @@ impl ClusterKey {
     pub(crate) fn parse(text: &[u8]) -> Option<Self> {
         let mut lines = text.strip_suffix(b"\n")?.split(|&byte| byte == b'\n');
         let key = hex::decode(lines.next()?)?;
-        let (mut also, mut id) = (None, None);
+        let mut also = None;
+        let mut id = None;
         for line in lines {
             if let Some(digits) = line.strip_prefix(b"also ") {
                 also = also.is_none().then_some(hex::decode(digits)?);
                 also.as_ref()?;
             } else {
-                let digits = line.strip_prefix(b"cluster ").filter(|_| id.is_none())?;
+                let digits = line.strip_prefix(b"cluster ")?;
+                if id.is_some() {
+                    return None;
+                }
                 let bytes = hex::decode::<16>(digits)?;
                 id = Some(ClusterId(Guid(u128::from_be_bytes(*bytes))));
             }

@@ -258,7 +258,8 @@ impl Links {
             if old == Some(new) {
                 continue;
             }
-            let (network, interface) = (link.network.id, link.network.interface.clone());
+            let network = link.network.id;
+            let interface = link.network.interface.clone();
             let all = changes(old, new);
             let told = all.iter().map(|&change| HeartbeatNotice::Interface { network, change });
             events.extend(told.map(DriverEvent::Heartbeat));
@@ -310,7 +311,8 @@ impl Links {
     ) -> std::io::Result<()> {
         let Some(link) = self.of_token(token) else { return Ok(()) };
         let Some(socket) = &link.socket else { return Ok(()) };
-        let (network, v6) = (link.network.id, link.network.address);
+        let network = link.network.id;
+        let v6 = link.network.address;
         let mut queued = false;
         errors::take(socket.fd(), |error| {
             queued = true;

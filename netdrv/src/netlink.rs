@@ -120,8 +120,15 @@ impl Netlink {
                 wake();
             }
         })?;
-        let (buffer, taken) = (vec![0; BUFFER_BYTES], VecDeque::new());
-        let new = Self { socket, picture: Picture::new(), buffer, ask, thread, answers, taken };
+        let new = Self {
+            socket,
+            picture: Picture::new(),
+            buffer: vec![0; BUFFER_BYTES],
+            ask,
+            thread,
+            answers,
+            taken: VecDeque::new(),
+        };
         new.ask();
         Ok(new)
     }
@@ -216,8 +223,8 @@ struct Inquiry {
 
 impl Inquiry {
     fn new() -> (Self, Request) {
-        let (all, kind) = (Interfaces::default(), RTM_GETLINK);
-        let mut new = Self { kind, sequence: UNASKED, spoilt: false, all };
+        let kind = RTM_GETLINK;
+        let mut new = Self { kind, sequence: UNASKED, spoilt: false, all: Interfaces::default() };
         let request = new.ask(kind);
         (new, request)
     }

@@ -39,7 +39,8 @@ pub fn measure(span: Duration) -> io::Result<Pace> {
 fn worst_lateness(span: Duration) -> Duration {
     let start = boottime();
     let end = start + span;
-    let (mut due, mut worst) = (start + PERIOD, Duration::ZERO);
+    let mut due = start + PERIOD;
+    let mut worst = Duration::ZERO;
     while due < end {
         let at = nix::sys::time::TimeSpec::from_duration(due.since(wolfpack_types::Instant::ZERO));
         // Interrupted: the lateness of this round is as good as any.

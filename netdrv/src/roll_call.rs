@@ -104,7 +104,8 @@ impl RollCall {
             if self.interfaces.contains(&interface.interface_name)
                 && interface.flags.contains(InterfaceFlags::IFF_BROADCAST)
                 && let Some(link) = interface.address.as_ref().and_then(|a| a.as_link_addr())
-                && let Some(mac) = link.addr().filter(|_| link.hatype() == libc::ARPHRD_ETHER)
+                && let Some(mac) = link.addr()
+                && link.hatype() == libc::ARPHRD_ETHER
             {
                 let frame = [&[0xff; 6][..], &mac, &ETHERTYPE.to_be_bytes(), &body, &code].concat();
                 sent |=

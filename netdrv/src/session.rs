@@ -268,7 +268,8 @@ impl Sessions {
             Some(session) => session.answer(),
             None => {
                 let offer = offered(&mut peer.offer, &mut self.entropy, generation);
-                let (offer, generation) = (offer.key.public(), offer.generation);
+                let generation = offer.generation;
+                let offer = offer.key.public();
                 let echo = PublicKey([0; 32]);
                 Answer { offer, generation, echo, wants_answer: true, agreed: false }
             }
@@ -384,7 +385,8 @@ impl Sessions {
         let same = |s: &&Session| hello.echo == Some(s.mine) && s.theirs == hello.offer;
         let known = known.filter(|session| !session.over).find(same);
         if let Some(session) = known {
-            let (mine, answer) = (session.mine, session.answer());
+            let mine = session.mine;
+            let answer = session.answer();
             let answer = may_answer().then_some(answer);
             if hello.agreed {
                 peer.confirm(&mine, &hello.offer);
@@ -403,8 +405,13 @@ impl Sessions {
             }
             let answer = may_answer().then(|| {
                 let offer = offered(&mut peer.offer, &mut self.entropy, generation);
-                let (offer, generation) = (offer.key.public(), offer.generation);
-                Answer { offer, generation, echo: hello.offer, wants_answer: true, agreed: false }
+                Answer {
+                    offer: offer.key.public(),
+                    generation: offer.generation,
+                    echo: hello.offer,
+                    wants_answer: true,
+                    agreed: false,
+                }
             });
             return Ok(Greeted { established: None, answer });
         }
@@ -526,7 +533,9 @@ impl Sessions {
         }
         let body = datagram.open(&session.receive, space).ok_or(DropReason::Forged(from))?;
         window.admit(header.counter);
-        let (instance, mine, theirs) = (session.instance, session.mine, session.theirs);
+        let instance = session.instance;
+        let mine = session.mine;
+        let theirs = session.theirs;
         let first = session.used.is_none();
         session.used.get_or_insert(now);
         let rival = peer.rival.take_if(|rival| first && rival.is(&mine, &theirs));
@@ -555,7 +564,8 @@ fn offered<'a>(
 /// nodes.
 fn key_log_line(tag: u32, a: NodeId, b: NodeId, keys: &[Key; 2]) -> String {
     let mut line = String::with_capacity(160);
-    let (low, high) = (a.min(b).get(), a.max(b).get());
+    let low = a.min(b).get();
+    let high = a.max(b).get();
     let [first, second] = keys.each_ref().map(|key| hex::encode(key.as_slice()));
     let _ = write!(line, "SESSION {tag:08x} {low} {high} {} {}", *first, *second);
     line

@@ -132,7 +132,9 @@ impl Stream {
         hold: bool,
     ) -> Result<(), Malformed> {
         let (head, mut body) = Body::open(body).map_err(|_| Malformed)?;
-        let (mut pieces, mut odd, mut progress) = (false, false, false);
+        let mut pieces = false;
+        let mut odd = false;
+        let mut progress = false;
         while let Some(frame) = body.next().map_err(|_| Malformed)? {
             match frame {
                 Frame::Piece { class, place, bytes } => {

@@ -476,7 +476,7 @@ impl Database {
     fn note_loss(&mut self, id: GroupId, cause: &Cause, wall_ms: u64, touched: &mut Touched) {
         // Who works on a machine starts it again and again.
         let group = self.groups.get(&id).filter(|g| !self.in_maintenance(g));
-        let owner = group.and_then(|g| g.owner).filter(|_| cause.is_failure());
+        let owner = if cause.is_failure() { group.and_then(|g| g.owner) } else { None };
         if let Some(owner) = owner.filter(|&owner| !self.is_shared_loss(owner))
             && let Some(node) = self.nodes.get_mut(&owner.node)
         {

@@ -526,7 +526,8 @@ fn check_cluster(cluster: &Cluster, nodes: &[Node]) -> Result<(), Refusal> {
     if nodes.is_empty() {
         return Err(invalid("a cluster needs at least one node"));
     }
-    let (mut ids, mut names) = (BTreeSet::new(), BTreeSet::new());
+    let mut ids = BTreeSet::new();
+    let mut names = BTreeSet::new();
     for node in nodes {
         check_name("node", &node.name)?;
         if !ids.insert(node.id) || !names.insert(&node.name) {

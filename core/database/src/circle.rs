@@ -55,7 +55,8 @@ pub(super) fn find<T: Copy + Ord, A: Iterator<Item = T>, B: Iterator<Item = T>>(
     ahead: impl Fn(T) -> A,
     behind: impl Fn(T) -> B,
 ) -> Option<Vec<T>> {
-    let (mut forth, mut back) = (End::new(first), End::new([whose]));
+    let mut forth = End::new(first);
+    let mut back = End::new([whose]);
     let mut met = forth.from.contains_key(&whose).then_some(whose);
     while met.is_none() {
         let at = forth.open.pop_front()?;

@@ -71,11 +71,10 @@ impl Database {
         let value = |name| self.content(&guest::key(resource.id), name);
         let is_silent =
             !self.reporting(group.owner.iter().map(|owner| &owner.node), GUESTS.silent).is_empty();
-        let trouble = match is_silent {
-            true => {
-                Some("wolfpack-guests does not work on its owner, so no change is recorded".into())
-            }
-            false => if_readable(value(guest::TROUBLE_VALUE)),
+        let trouble = if is_silent {
+            Some("wolfpack-guests does not work on its owner, so no change is recorded".into())
+        } else {
+            if_readable(value(guest::TROUBLE_VALUE))
         };
         Some(GuestStatus {
             pace: if_readable(value(guest::PACE_VALUE)).filter(|_| progress.is_some()),

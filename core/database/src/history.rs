@@ -11,8 +11,15 @@ use wolfpack_types::{GroupId, NodeId, ResourceId};
 use super::{Applied, Change, Database};
 
 fn line(entry: &LogEntry, change: &'static str, kind: &'static str, name: &str) -> ObjectChange {
-    let (seq, wall_ms) = (entry.seq.0, entry.wall_ms);
-    ObjectChange { seq, wall_ms, change, kind, id: None, name: name.into(), to: None }
+    ObjectChange {
+        seq: entry.seq.0,
+        wall_ms: entry.wall_ms,
+        change,
+        kind,
+        id: None,
+        name: name.into(),
+        to: None,
+    }
 }
 
 impl Database {

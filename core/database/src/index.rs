@@ -130,8 +130,14 @@ impl Database {
                     index.resource_names.insert(r.name.clone(), *id);
                     index.members.insert((r.group, *id));
                     index.dependents.extend(r.depends_on.iter().map(|&on| (on, *id)));
-                    let (name, depends_on) = (r.name.clone(), r.depends_on.clone());
-                    index.resources.insert(*id, Facts { name, group: r.group, depends_on });
+                    index.resources.insert(
+                        *id,
+                        Facts {
+                            name: r.name.clone(),
+                            group: r.group,
+                            depends_on: r.depends_on.clone(),
+                        },
+                    );
                 }
             }
             Key::Path(path) | Key::Value(path, _) => {

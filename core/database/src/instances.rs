@@ -30,7 +30,7 @@ pub fn counterpart(id: Guid, node: NodeId) -> Guid {
 
 /// The node of an instance; none for any other group.
 pub fn node_of_instance(group: &Group) -> Option<NodeId> {
-    group.policy.preferred.first().copied().filter(|_| instances::is_instance(&group.name))
+    if instances::is_instance(&group.name) { group.policy.preferred.first().copied() } else { None }
 }
 
 impl Database {
@@ -41,7 +41,9 @@ impl Database {
             Some(TreeValue::Sz(text)) => Some(text.clone()),
             _ => None,
         };
-        let (id, every, on_standby) = (GroupId(Guid(id)), text(EVERY), text(ON_STANDBY));
+        let id = GroupId(Guid(id));
+        let every = text(EVERY);
+        let on_standby = text(ON_STANDBY);
         let index = &mut self.index.definitions;
         index.every.remove(&id);
         index.every.extend(every.map(|nodes| (id, nodes)));
@@ -101,10 +103,8 @@ impl Database {
         let Some(instance) = self.groups.get(&id).filter(|g| node_of_instance(g).is_some()) else {
             return Vec::new();
         };
-        let (definition, beside) = (
-            self.definition(instance).id,
-            self.groups.values().filter(|g| g.owner == instance.owner),
-        );
+        let definition = self.definition(instance).id;
+        let beside = self.groups.values().filter(|g| g.owner == instance.owner);
         beside
             .filter(|g| self.needs(g).iter().any(|needed| needed.id == definition))
             .map(|g| g.id)
@@ -140,15 +140,19 @@ impl Database {
 
     /// A definition without which the group cannot run, and that does not include the node.
     pub fn absent_from(&self, group: GroupId, node: NodeId) -> Option<&Group> {
-        let group = self.groups.get(&group).filter(|_| self.has_definitions())?;
+        let group = self.groups.get(&group)?;
+        if !self.has_definitions() {
+            return None;
+        }
         let mut all = self.needs(group).into_iter().chain(self.every(group.id).map(|_| group));
         all.find(|definition| !self.instance_nodes(definition.id).contains(&node))
     }
 
     pub fn check_every(&self, nodes: &str) -> Result<(), String> {
-        match nodes == ALL || !self.node_ids(nodes)?.is_empty() {
-            true => Ok(()),
-            false => Err(format!("expected nodes, separated by commas, or '{ALL}'")),
+        if nodes == ALL || !self.node_ids(nodes)?.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("expected nodes, separated by commas, or '{ALL}'"))
         }
     }
 
@@ -189,7 +193,8 @@ impl Database {
                 let mut others = self.groups.values().filter(|g| g.wanted == Wanted::Online);
                 let user = others.find(|g| self.needs(g).iter().any(|needed| needed.id == *id));
                 return user.map_or(Ok(()), |user| {
-                    let (user, name) = (&self.definition(user).name, self.group_name(*id));
+                    let user = &self.definition(user).name;
+                    let name = self.group_name(*id);
                     Err(invalid(format!("group '{user}' needs '{name}'; take it offline first")))
                 });
             }

@@ -394,7 +394,8 @@ impl Database {
     fn enter(&mut self, key: Key, row: &[u8]) {
         self.reindex(&key);
         let text = key.text();
-        let (hash, bytes) = (row_hash(&text, row), framed(text.len()) + framed(row.len()));
+        let hash = row_hash(&text, row);
+        let bytes = framed(text.len()) + framed(row.len());
         self.hashes.insert(key, (hash, bytes));
         self.digest = self.digest.wrapping_add(hash);
         self.row_bytes += bytes;
@@ -505,7 +506,10 @@ pub fn state_of(group: &Group, states: impl IntoIterator<Item = ResourceState>) 
 /// A group's state from the states of its resources: where one has failed, it is failed if nothing is
 /// online, and partial-online else; any pending is pending, then all, some or none online.
 pub fn derive_state(states: impl IntoIterator<Item = ResourceState>) -> GroupState {
-    let (mut all, mut online, mut pending, mut failed) = (0_usize, 0_usize, false, false);
+    let mut all = 0_usize;
+    let mut online = 0_usize;
+    let mut pending = false;
+    let mut failed = false;
     for state in states {
         all += 1;
         match state {

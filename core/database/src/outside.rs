@@ -47,7 +47,8 @@ impl Database {
     /// Whether only the resource's own program is sure to stop it, and nobody has said that a late stop
     /// does no harm. Who chooses take-over has said that of the whole cluster.
     fn is_open(&self, resource: &Resource) -> bool {
-        let (kind, properties) = (resource.kind.name(), &resource.properties);
+        let kind = resource.kind.name();
+        let properties = &resource.properties;
         let may_stop_late = if outside::writes_in_kernel(kind, properties) {
             !self.is_behind_gate(resource)
         } else {
@@ -63,7 +64,8 @@ impl Database {
 
     /// Whether a resource depends on a disk of the cluster, whose gate the kernel closes.
     fn is_behind_gate(&self, resource: &Resource) -> bool {
-        let (mut seen, mut open) = (BTreeSet::new(), vec![resource]);
+        let mut seen = BTreeSet::new();
+        let mut open = vec![resource];
         while let Some(next) = open.pop() {
             if held_disk(next.kind.name(), &next.properties).is_some() {
                 return true;

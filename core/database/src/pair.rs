@@ -24,7 +24,7 @@ impl Database {
     /// The other node of a pair.
     pub fn partner(&self, me: NodeId) -> Option<NodeId> {
         let other = self.active_nodes().map(|node| node.id).find(|&node| node != me);
-        other.filter(|_| self.is_pair() && !self.is_evicted(me))
+        if self.is_pair() && !self.is_evicted(me) { other } else { None }
     }
 
     /// A value that this release does not know counts as the choice that is always safe.

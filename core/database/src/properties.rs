@@ -210,7 +210,8 @@ impl Database {
 
     /// The common properties of a resource.
     pub fn resource_properties(&self, resource: &Resource) -> Texts {
-        let (p, placing) = (&resource.policy, &resource.placing);
+        let p = &resource.policy;
+        let placing = &resource.placing;
         let retry =
             if p.retry_period_ms == 0 { "never".into() } else { p.retry_period_ms.to_string() };
         texts([
@@ -237,7 +238,8 @@ impl Database {
     }
 
     fn set_of_resource(&self, r: &mut Resource, name: &str, value: &str) -> Result<(), String> {
-        let (p, placing) = (&mut r.policy, &mut r.placing);
+        let p = &mut r.policy;
+        let placing = &mut r.placing;
         match name {
             "possible_owners" => {
                 placing.possible_owners = self.node_ids(value)?.into_iter().collect();

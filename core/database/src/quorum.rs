@@ -254,7 +254,8 @@ impl Database {
                     (n.paused, n.drain, n.evicted) = (false, false, evicted);
                 }
                 let mut done = vec![(Key::Node(*node), Change::NodeChanged(*node))];
-                if let Some(cluster) = self.cluster.as_mut().filter(|_| evicted)
+                if let Some(cluster) = self.cluster.as_mut()
+                    && evicted
                     && cluster.quorum.weights.remove(node).is_some()
                 {
                     done.push((Key::Cluster, Change::QuorumChanged));

@@ -67,7 +67,9 @@ fn list(
     if let Some(after) = after {
         checked(after)?;
     }
-    let (mut keys, mut bytes, mut more) = (Vec::new(), 0, false);
+    let mut keys = Vec::new();
+    let mut bytes = 0;
+    let mut more = false;
     database.tree_walk(key, recursive, after, &mut |mut found: TreeKey| {
         if found.json_bytes() > REPLY_BYTES {
             found.values.clear();

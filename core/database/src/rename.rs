@@ -112,7 +112,8 @@ impl Database {
 
     /// Other dependencies of a resource that exists, as [`Database::dependencies`] writes them.
     pub(super) fn set_dependencies(&self, r: &mut Resource, value: &str) -> Result<(), String> {
-        let (mut all, mut any_of) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut any_of = Vec::new();
         for item in value.split(',').map(str::trim).filter(|item| !item.is_empty()) {
             let set = item.split('|').map(|name| self.dependency(r, name.trim()));
             let set = set.collect::<Result<Vec<_>, _>>()?;
@@ -122,7 +123,9 @@ impl Database {
                 }
                 all.push(*id);
             }
-            any_of.extend((set.len() > 1).then_some(set));
+            if set.len() > 1 {
+                any_of.push(set);
+            }
         }
         (r.depends_on, r.any_of) = (all, any_of);
         match self.cycle(r) {

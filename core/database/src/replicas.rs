@@ -76,7 +76,7 @@ impl Database {
     pub fn cost_of(&self, resource: &Resource, node: NodeId) -> Option<PromotionCost> {
         let report = self.report_of(resource, node);
         let counts = report.role == Role::Standby && self.has_good_copy(resource, node);
-        report.promotion_cost.filter(|_| counts)
+        if counts { report.promotion_cost } else { None }
     }
 
     /// The same for the standby that a group would promote there.
@@ -168,7 +168,8 @@ impl Database {
         up: &BTreeSet<NodeId>,
         entropy: u128,
     ) -> Result<Update, Refusal> {
-        let (resource, node) = (self.replica_of(name)?, self.node_by_name(keep)?.id);
+        let resource = self.replica_of(name)?;
+        let node = self.node_by_name(keep)?.id;
         let nodes = self.instance_nodes(resource.group);
         let serves = |&&n: &&NodeId| {
             self.has_good_copy(resource, n) && self.report_of(resource, n).role != Role::Stopped

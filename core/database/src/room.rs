@@ -96,7 +96,8 @@ pub(crate) fn check_witness(database: &Database, config: &QuorumConfig) -> Resul
     let present = database.cluster.as_ref().and_then(|c| c.quorum.witness.as_ref());
     let new = config.witness.as_ref().filter(|w| present.is_none_or(|p| p.id != w.id));
     let Some((witness, room)) = new.and_then(|w| Some((w, Room::at(w)?))) else { return Ok(()) };
-    let (bytes, limit) = (database.row_bytes(), room.limit(room.reserve()));
+    let bytes = database.row_bytes();
+    let limit = room.limit(room.reserve());
     if bytes <= limit {
         return Ok(());
     }

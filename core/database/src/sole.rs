@@ -65,7 +65,8 @@ impl Holders {
     /// All ways in which the thing is written.
     fn ways(&self, sole: &Sole) -> Vec<Sole> {
         let Sole::Disk(text) = sole else { return vec![sole.clone()] };
-        let (mut open, mut known) = (vec![text.clone()], BTreeSet::new());
+        let mut open = vec![text.clone()];
+        let mut known = BTreeSet::new();
         while let Some(text) = open.pop() {
             if !known.insert(text.clone()) {
                 continue;
@@ -217,7 +218,10 @@ impl Database {
             }
             Sole::Disk(_) => {
                 let quorum = self.cluster.as_ref().map(|c| &c.quorum)?;
-                let witness = quorum.witness.as_ref().filter(|_| quorum.kind.has_witness())?;
+                let witness = quorum.witness.as_ref()?;
+                if !quorum.kind.has_witness() {
+                    return None;
+                }
                 let at = Sole::disk(&DiskSpec::parse(&witness.place).ok()?);
                 let same = self.index.holders.ways(sole).contains(&at);
                 same.then(|| format!("{sole} is the witness of the cluster"))

@@ -23,7 +23,8 @@ impl Database {
 
     /// A resource, and all that dependencies lead to from it, in both directions.
     fn connected(&self, first: ResourceId) -> BTreeSet<ResourceId> {
-        let (mut all, mut open) = (BTreeSet::new(), vec![first]);
+        let mut all = BTreeSet::new();
+        let mut open = vec![first];
         while let Some(id) = open.pop() {
             if all.insert(id) {
                 open.extend(self.resources.get(&id).into_iter().flat_map(|r| &r.depends_on));
@@ -36,7 +37,8 @@ impl Database {
     /// Structure.
     pub(super) fn possible_transfer(&self, ids: &[ResourceId], to: GroupId) -> Result<(), Refusal> {
         let first = self.resource(*ids.first().ok_or_else(|| invalid("no resource is named"))?)?;
-        let (from, to) = (self.group(first.group)?, self.group(to)?);
+        let from = self.group(first.group)?;
+        let to = self.group(to)?;
         if from.id == to.id {
             return Err(invalid(format!(
                 "resource '{}' is already in group '{}'",

@@ -32,7 +32,7 @@ impl Types {
 
     /// What a resource has for itself. A definition has it for its instances.
     pub(super) fn sole(&self, resource: &Resource) -> Vec<Sole> {
-        let schema = self.schema(resource.kind).filter(|_| !is_instance(&resource.name));
+        let schema = if is_instance(&resource.name) { None } else { self.schema(resource.kind) };
         schema.map_or_else(Vec::new, |schema| Sole::of(schema, &resource.properties))
     }
 }
@@ -132,7 +132,10 @@ impl Database {
     /// A registered type as an operation on the tree would have it, if that gives it traits.
     pub fn redefined(&self, op: &TreeOp) -> Option<TypeSchema> {
         let TreeOp::SetValue { key, name, value } = op else { return None };
-        let schema = self.index.types.0.get(name_in(key)?).filter(|_| name == TRAITS_VALUE)?;
+        let schema = self.index.types.0.get(name_in(key)?)?;
+        if name != TRAITS_VALUE {
+            return None;
+        }
         Some(TypeSchema { traits: Traits::of_value(Some(value)), ..schema.clone() })
     }
 

@@ -153,7 +153,8 @@ struct Planner<'a> {
 
 impl<'a> Planner<'a> {
     fn nodes(&mut self) -> &mut Nodes<'a> {
-        let (s, members) = (self.s, self.members);
+        let s = self.s;
+        let members = self.members;
         self.nodes
             .get_or_insert_with(|| Nodes::new(s.database, members, s.leaving, s.local.wall_ms))
     }
@@ -314,10 +315,11 @@ impl<'a> Planner<'a> {
     /// Where it was sent and why, if that node can (still) take it.
     fn destination(&mut self, group: &'a Group) -> Option<((NodeId, Decision), Cause)> {
         let moving = group.moving.as_ref()?;
-        self.nodes().bars_arrival(group, moving.to).is_none().then(|| {
-            let chosen = (moving.to, moving.decision.clone());
-            (chosen, moving.cause.clone())
-        })
+        if self.nodes().bars_arrival(group, moving.to).is_some() {
+            return None;
+        }
+        let chosen = (moving.to, moving.decision.clone());
+        Some((chosen, moving.cause.clone()))
     }
 
     /// Nothing of it runs: it goes where it was sent.
@@ -387,7 +389,9 @@ fn may_replace(
     outside: bool,
 ) -> Result<Cause, Option<Instant>> {
     let node = owner.node;
-    if let Some(&proof) = s.dead.get(&owner).filter(|_| !outside) {
+    if let Some(&proof) = s.dead.get(&owner)
+        && !outside
+    {
         return Ok(Cause::OwnerProvenDead { node, proof });
     }
     // The former instance is silent by now: see `succession`.
@@ -495,7 +499,7 @@ pub(crate) fn after_failure(
         Ok((to, mut decision)) if to != from => {
             // What a node lacks may be old news, so a first failover tries it all the same.
             let hopeless = trouble.retried || trouble.is_outside(nodes, group, from);
-            let lacks = nodes.misses(group, to).filter(|_| hopeless);
+            let lacks = if hopeless { nodes.misses(group, to) } else { None };
             let Some(lacks) = lacks.or_else(|| nodes.cuts_off(group, to)) else {
                 trouble.note(nodes, group, from, &mut decision);
                 return AfterFailure::Move(to, decision);

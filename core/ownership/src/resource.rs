@@ -84,9 +84,10 @@ const FEW: usize = 100;
 
 /// How long what has become of single resources may wait for a look at all of so many.
 pub fn look_after(resources: usize) -> Duration {
-    match resources > FEW {
-        true => LOOK_PER_RESOURCE * u32::try_from(resources).unwrap_or(u32::MAX),
-        false => Duration::ZERO,
+    if resources > FEW {
+        LOOK_PER_RESOURCE * u32::try_from(resources).unwrap_or(u32::MAX)
+    } else {
+        Duration::ZERO
     }
 }
 
@@ -553,8 +554,10 @@ impl ResourceManager {
             self.give_up(now, here, id, why);
             return;
         }
-        let (name, count) = (local.name.clone(), local.failures.len());
-        let (of, delay) = (local.restart_threshold, local.restart_delay);
+        let name = local.name.clone();
+        let count = local.failures.len();
+        let of = local.restart_threshold;
+        let delay = local.restart_delay;
         self.set(id, Phase::Broken, why);
         let count = u32::try_from(count).unwrap_or(u32::MAX);
         let text =
@@ -575,7 +578,8 @@ impl ResourceManager {
         }
         local.exhausted = true;
         local.escalate_at = now;
-        let (name, node) = (&local.name, here.database.node_name(self.me.node));
+        let name = &local.name;
+        let node = here.database.node_name(self.me.node);
         let text = if local.blocked.is_some() {
             format!("resource '{name}' waits for its surroundings on node '{node}': {why}")
         } else if local.has_no_restarts_left() {
@@ -636,14 +640,26 @@ impl ResourceManager {
         } else {
             Severity::Info
         };
-        let (name, entered) = (local.name.clone(), Some(true));
-        self.event(EventKind::ResourceState { resource: id, name, state, entered }, severity, text);
+        let name = local.name.clone();
+        self.event(
+            EventKind::ResourceState { resource: id, name, state, entered: Some(true) },
+            severity,
+            text,
+        );
     }
 
     fn state_event(&mut self, id: ResourceId, severity: Severity, text: String) {
         let Some(local) = self.locals.get(&id) else { return };
-        let (name, state, entered) = (local.name.clone(), local.state(), Some(false));
-        self.event(EventKind::ResourceState { resource: id, name, state, entered }, severity, text);
+        self.event(
+            EventKind::ResourceState {
+                resource: id,
+                name: local.name.clone(),
+                state: local.state(),
+                entered: Some(false),
+            },
+            severity,
+            text,
+        );
     }
 
     fn event(&mut self, kind: EventKind, severity: Severity, text: String) {
@@ -724,7 +740,9 @@ fn spec(
     }
     let knows_others =
         schema.traits.first_copy.is_some() || matches!(schema.origin, Origin::Agent { .. });
-    if let Some(node) = node_of_instance(group).filter(|_| knows_others) {
+    if let Some(node) = node_of_instance(group)
+        && knows_others
+    {
         let nodes = database.instance_nodes(database.definition(group).id);
         let names: Vec<_> = nodes.into_iter().map(|node| database.node_name(node)).collect();
         properties.insert(resolved::INSTANCES.into(), names.join(" "));

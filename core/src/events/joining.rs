@@ -36,8 +36,10 @@ impl Joining {
 
 /// The first condition for joining that the node does not meet, as far as this one knows.
 fn waiting_for(core: &Core, now: Instant, node: NodeId) -> Option<String> {
-    let (m, me) = (&core.membership, core.config.me.node);
-    let (view, peer) = (m.installed.as_ref()?, m.peers.get(&node)?);
+    let m = &core.membership;
+    let me = core.config.me.node;
+    let view = m.installed.as_ref()?;
+    let peer = m.peers.get(&node)?;
     let linked = |member: NodeId| {
         let hears = member == me || m.peers.get(&member).is_some_and(|p| p.row.contains(node));
         member == node || hears && peer.row.contains(member)

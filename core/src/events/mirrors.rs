@@ -56,7 +56,8 @@ fn news<'a>(
         let why = why.unwrap_or_default().replace(char::is_control, " ");
         all.push((Severity::Error, format!(": the copy on node {node} {what}{why}")));
     }
-    let (was, is) = (before.standing, after.standing);
+    let was = before.standing;
+    let is = after.standing;
     all.extend(match is.good {
         Good::Only(node) if is.choice == Some(Choice::Made) && was.choice != is.choice => {
             let text = format!(": an administrator has chosen the copy on node {}", name(node));

@@ -393,7 +393,8 @@ impl Replicator {
 
 /// As many as fit into a batch, and whether there are more.
 fn batch_of<'a>(events: impl Iterator<Item = &'a StampedEvent>) -> (Vec<StampedEvent>, bool) {
-    let (mut batch, mut weight) = (Vec::new(), 0);
+    let mut batch = Vec::new();
+    let mut weight = 0;
     for e in events {
         if batch.len() >= BATCH_EVENTS_MAX || (weight >= BATCH_BYTES_MAX && !batch.is_empty()) {
             return (batch, true);

@@ -68,7 +68,8 @@ impl Core {
     pub(super) fn chosen(&mut self, now: Instant, choice: Choice) {
         let start = self.database.seq();
         let restored = self.restored();
-        let (me, last) = (self.config.me.node, self.log.last());
+        let me = self.config.me.node;
+        let last = self.log.last();
         let attempt = self.membership.attempt_mut();
         let same = |node: NodeId| attempt.promises().by.get(&node).is_some_and(|p| p.last == last);
         let source = match choice.source {
@@ -79,9 +80,13 @@ impl Core {
         attempt.chose(Choice { source, ..choice });
         let ballot = attempt.ballot;
         let forced = matches!(attempt.proposal.purpose, Purpose::Force(_));
-        if let Some(snapshot) = restored.filter(|_| forced) {
-            let (start, entries) = (snapshot.seq, Vec::new());
-            return self.continue_from(now, Baseline { snapshot: Some(snapshot), start, entries });
+        if let Some(snapshot) = restored
+            && forced
+        {
+            return self.continue_from(
+                now,
+                Baseline { start: snapshot.seq, snapshot: Some(snapshot), entries: Vec::new() },
+            );
         }
         match source {
             Source::Nothing => self.continue_from(now, Baseline::default()),
@@ -218,7 +223,8 @@ impl Core {
         let created = Update::CreateCluster { cluster: creation.cluster.clone(), nodes };
         // A new cluster uses the newest protocol version that all its first members support.
         let level = level::first(self.versions.level(attempt.members().keys().copied()));
-        let (ballot, wall_ms) = (attempt.ballot, self.wall_ms(now));
+        let ballot = attempt.ballot;
+        let wall_ms = self.wall_ms(now);
         let cause = self.events.causes.regroup_cause();
         let updates = [created, level].into_iter().zip(1..);
         let entry = |(update, seq)| {
@@ -234,7 +240,8 @@ impl Core {
         if attempt.proposal.force.is_none_or(|force| force.is_complete) {
             return Vec::new();
         }
-        let (ballot, wall_ms) = (attempt.ballot, self.wall_ms(now));
+        let ballot = attempt.ballot;
+        let wall_ms = self.wall_ms(now);
         let log = (baseline.snapshot.as_ref(), &baseline.entries[..]);
         let updates = self.database.mirror_resets(log, ballot.force, wall_ms / 1000);
         let cause = self.events.causes.regroup_cause();
@@ -417,11 +424,16 @@ impl Core {
     fn accepts_complete(&mut self, now: Instant) {
         let Some(attempt) = self.membership.attempt.take_if(|a| a.is_complete()) else { return };
         let (proposal, accepts) = attempt.into_parts();
-        let (view, choice) = (accepts.view, accepts.choice);
+        let view = accepts.view;
+        let choice = accepts.choice;
         let counted = || view.members.keys().copied().filter(|n| !choice.learners.contains(n));
         let forced = matches!(proposal.purpose, Purpose::Force(_));
         let old = choice.base.as_ref().filter(|_| !forced).map(|v| &v.votes);
-        let prev = view.prev_votes.as_ref().filter(|_| self.config.rules.holds(Rule::FormerVotes));
+        let prev = if self.config.rules.holds(Rule::FormerVotes) {
+            view.prev_votes.as_ref()
+        } else {
+            None
+        };
         let tables = [Some(&view.votes), prev, old];
         if tables.into_iter().flatten().any(|t| !t.exceeds_half(counted(), view.witness_in)) {
             let pause = self.config.times.vote_budget;

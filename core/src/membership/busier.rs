@@ -30,12 +30,11 @@ impl Core {
             .values()
             .filter(|g| g.wanted == Wanted::Online && node_of_instance(g).is_none());
         let mut runs = Runs::new();
-        for owner in wanted
-            .filter_map(|group| group.owner)
-            .filter(|_| self.config.rules.holds(Rule::BusierStays))
-        {
-            let count = runs.entry(owner.node).or_default();
-            *count = count.saturating_add(1);
+        if self.config.rules.holds(Rule::BusierStays) {
+            for owner in wanted.filter_map(|group| group.owner) {
+                let count = runs.entry(owner.node).or_default();
+                *count = count.saturating_add(1);
+            }
         }
         runs
     }
@@ -43,7 +42,8 @@ impl Core {
     /// If the rest of `set` still hears the lost members, only links are broken, and either they or this node
     /// must go. Then: whether this node runs more or less than they do, as far as the votes leave a choice.
     pub(super) fn against_rivals(&self, set: &BTreeSet<NodeId>, reason: &Reason) -> Ordering {
-        let (m, me) = (&self.membership, self.config.me.node);
+        let m = &self.membership;
+        let me = self.config.me.node;
         let (Reason::Loss(gone), Some(view)) = (reason, &m.installed) else {
             return Ordering::Equal;
         };

@@ -216,7 +216,7 @@ pub(crate) fn choose(q: &Question<'_>) -> Result<Choice, NoChoice> {
 
     let learners: BTreeSet<NodeId> =
         q.members.keys().copied().filter(|&n| q.voter(base, n).is_none()).collect();
-    let prev = base.prev_votes.as_ref().filter(|_| !known);
+    let prev = if known { None } else { base.prev_votes.as_ref() };
     enough(q, base, prev, &learners)?;
     let former = former(q, base)?;
     let next = next_table(q, base, prev, known, &learners);
@@ -325,7 +325,7 @@ fn next_table(
     known: bool,
     learners: &BTreeSet<NodeId>,
 ) -> (VoteTable, Option<VoteTable>, Option<WitnessSpec>) {
-    let kept = prev.cloned().filter(|_| q.rules.holds(Rule::KeepFormerVotes));
+    let kept = if q.rules.holds(Rule::KeepFormerVotes) { prev.cloned() } else { None };
     match q.purpose {
         Purpose::Force(votes) => {
             // The dead nodes have no vote until they return. Nor has the witness, which may

@@ -21,7 +21,8 @@ impl Core {
     /// Gives up an attempt that has exceeded its budget.
     pub(super) fn attempt_timed_out(&mut self, now: Instant) {
         let attempt = self.membership.attempt();
-        let (step, silent) = (attempt.step(), attempt.silent());
+        let step = attempt.step();
+        let silent = attempt.silent();
         let why = match step {
             Step::Ballot => "the disk of this node is too slow".to_owned(),
             Step::Log => "the newest log did not arrive in time".to_owned(),
@@ -120,15 +121,24 @@ impl Core {
         let waits = |a: &&mut Attempt| a.ballot == ballot && a.step() == Step::Ballot;
         let Some(attempt) = m.attempt.as_mut().filter(waits) else { return };
         attempt.ask();
-        let (members, witness) = (attempt.members().clone(), attempt.proposal.witness);
+        let members = attempt.members().clone();
+        let witness = attempt.proposal.witness;
         let patience = u8::try_from(attempt.patience).unwrap_or(u8::MAX);
         let yields_above = self.may_be_left_out(now).then(|| self.membership.accepted_ballot());
         self.stage(Stage::Cleanup1, ballot);
         let cause = self.events.causes.regroup_cause();
         let forces = self.lineage();
         for &node in members.keys() {
-            let (members, forces) = (members.clone(), forces.clone());
-            self.send(node, PeerMessage::Prepare { ballot, members, forces, patience, cause });
+            self.send(
+                node,
+                PeerMessage::Prepare {
+                    ballot,
+                    members: members.clone(),
+                    forces: forces.clone(),
+                    patience,
+                    cause,
+                },
+            );
         }
         if witness {
             let id = self.witness_id();

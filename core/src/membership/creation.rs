@@ -38,7 +38,9 @@ impl Core {
         }
         let most = wolfpack_types::membership::WITNESS_NODES_MAX;
         let beyond = self.config.nodes.keys().find(|node| node.get() > most);
-        if let Some(node) = beyond.filter(|_| self.config.votes.witness > 0) {
+        if let Some(node) = beyond
+            && self.config.votes.witness > 0
+        {
             let what =
                 format!("a witness supports only nodes 1 to {most}, but there is a node {node}");
             let advice = "configure quorum type 'majority', or give the nodes lower numbers";

@@ -225,7 +225,9 @@ impl Core {
     /// Starts the forced attempt when it is due. Returns whether a quorum is still being forced.
     pub(super) fn consider_force(&mut self, now: Instant) -> bool {
         let Some(forced) = &self.membership.forced else { return false };
-        let (request, asserted, due) = (forced.request, forced.asserted, forced.due);
+        let request = forced.request;
+        let asserted = forced.asserted;
+        let due = forced.due;
         let is_complete = forced.is_complete;
         let back = forced.dead.iter().copied().find(|&n| self.is_heard(n));
         if self.has_lease(now) && self.membership.settled() {

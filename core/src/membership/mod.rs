@@ -251,7 +251,8 @@ impl Membership {
     pub(crate) fn may_need_vote_of(&self, node: NodeId) -> bool {
         self.newest().is_some_and(|view| {
             let open = self.record.established < view.ballot;
-            let former = view.prev_votes.as_ref().filter(|_| open && self.installed.is_none());
+            let former =
+                if open && self.installed.is_none() { view.prev_votes.as_ref() } else { None };
             view.votes.of(node) > 0 || former.is_some_and(|votes| votes.of(node) > 0)
         })
     }

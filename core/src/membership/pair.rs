@@ -113,7 +113,8 @@ impl Core {
         let state = |database: &Database| Some((database.partner(me)?, database.owner_loss()));
         let mut states = vec![state(&self.database)];
         let mut logged = None;
-        let tail = self.log.after(position.0).filter(|_| self.config.rules.holds(Rule::PairTail));
+        let tail =
+            if self.config.rules.holds(Rule::PairTail) { self.log.after(position.0) } else { None };
         for entry in tail.unwrap_or_default() {
             let database = logged.get_or_insert_with(|| self.database.clone());
             database.apply(&entry);
@@ -277,7 +278,8 @@ impl Core {
         let terms = (is_idle && is_alone && !self.decides_alone()).then(|| self.pair_terms());
         let Some(terms) = terms.flatten() else { return };
         let m = &self.membership;
-        let (lease_end, had_view) = (m.lease_end, m.installed.is_some());
+        let lease_end = m.lease_end;
+        let had_view = m.installed.is_some();
         let rival = self.rival(terms.other);
         let patience = rival.map(|who| self.failover.patience_ends(&context!(self, now), who));
         let is_patient = patience.is_some_and(|until| now < until);
@@ -342,9 +344,10 @@ impl Core {
         }
         let mut text = format!("node {} has taken over, and this node yields", self.name(node));
         if let Some((since, changes)) = &m.pair.alone {
-            let named = match changes.is_empty() {
-                true => "none".into(),
-                false => changes[..changes.len().min(CHANGES_NAMED)].join("; "),
+            let named = if changes.is_empty() {
+                "none".into()
+            } else {
+                changes[..changes.len().min(CHANGES_NAMED)].join("; ")
             };
             let more = if changes.len() > CHANGES_NAMED { "; and more" } else { "" };
             text += &format!(

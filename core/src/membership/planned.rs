@@ -71,7 +71,7 @@ pub(crate) fn target(
     if dynamic {
         make_odd(&mut votes, view);
     }
-    let witness = config.witness.clone().filter(|_| config.kind.has_witness());
+    let witness = if config.kind.has_witness() { config.witness.clone() } else { None };
     Some(Table { votes, witness })
 }
 
@@ -85,7 +85,9 @@ fn make_odd(votes: &mut VoteTable, view: &View) {
     let odd = votes.nodes.iter().filter(|&(&n, &v)| v % 2 == 1 && view.has_node(n));
     let rank = |n: NodeId| (view.votes.of(n) == 0, n != leader, n);
     let chosen = odd.map(|(&n, _)| n).max_by_key(|&n| rank(n));
-    if let Some(node) = chosen.filter(|_| votes.total() > 1) {
+    if let Some(node) = chosen
+        && votes.total() > 1
+    {
         votes.nodes.insert(node, 0);
     }
 }
@@ -171,7 +173,8 @@ impl Core {
     }
 
     fn target(&self, now: Instant, view: &View) -> Option<Table> {
-        let (database, leaving) = (&self.database, &self.membership.leaving);
+        let database = &self.database;
+        let leaving = &self.membership.leaving;
         let mut table = target(database, view, leaving, self.witness_health(now))?;
         if database.is_pair() && self.config.rules.holds(Rule::VoteFollows) {
             let decider = database.decider(view, leaving);

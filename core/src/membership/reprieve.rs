@@ -76,7 +76,8 @@ impl Core {
 
     /// Handles a node that is heard after it was unreachable.
     pub(super) fn note_return(&mut self, now: Instant, node: NodeId) {
-        let (m, times) = (&mut self.membership, &self.config.times);
+        let m = &mut self.membership;
+        let times = &self.config.times;
         let first = m.reprieve.contact(now, times);
         let who = m.peers.get(&node).map(|peer| NodeInc::new(node, peer.inc));
         let member = who.zip(m.installed.as_ref()).is_some_and(|(who, view)| view.has(who));

@@ -95,7 +95,8 @@ impl Core {
             return;
         }
         pending.last_ack = Some(last_ack);
-        let (ballot, from) = (pending.ballot, pending.from);
+        let ballot = pending.ballot;
+        let from = pending.from;
         m.queued.promised = ballot;
         m.queued.promised_members = pending.members.clone();
         let step = Persist::Record(m.queued.clone());

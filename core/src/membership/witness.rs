@@ -142,7 +142,7 @@ impl Core {
 
     /// The shortest recent response time of a witness on another machine.
     pub(crate) fn witness_took(&self) -> Option<Duration> {
-        self.witness.took.iter().min().copied().filter(|_| self.witness_is_remote())
+        if self.witness_is_remote() { self.witness.took.iter().min().copied() } else { None }
     }
 
     /// Whether a node that takes over would lose its own lease while it waits for the witness.

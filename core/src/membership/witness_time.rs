@@ -13,7 +13,8 @@ pub(super) fn in_words(took: Duration, times: &Times) -> Option<String> {
     if took < NOTABLE.min(most) {
         return None;
     }
-    let (took, most) = (took.as_millis(), most.as_millis());
+    let took = took.as_millis();
+    let most = most.as_millis();
     let advice = if took <= most { "" } else { ": raise 'lease_ms', or use the profile 'wan'" };
     Some(format!(
         "The witness answers after {took} ms. Within {most} ms, a node that takes over keeps its own groups running\

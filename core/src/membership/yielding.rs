@@ -148,7 +148,9 @@ impl Core {
             self.defends_in_vain(now).then_some("gets no lease")
         };
         let was_yielding = std::mem::replace(&mut self.witness.defence.is_yielding, why.is_some());
-        if let Some(why) = why.filter(|_| !was_yielding) {
+        if let Some(why) = why
+            && !was_yielding
+        {
             let text = format!("this node {why}: it leaves the witness to any node that can serve");
             self.event(Severity::Warning, EventKind::WitnessYielded, text);
         }

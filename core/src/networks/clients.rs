@@ -51,9 +51,8 @@ fn is_cut_off(cx: &Context<'_>, reports: &[InterfaceReport]) -> bool {
     let used: BTreeSet<String> =
         database.groups().keys().flat_map(|&group| database.networks_of(group)).collect();
     let name = |report: &InterfaceReport| cx.config.network_name(report.network);
-    let has_clients = |report: &&InterfaceReport| match used.is_empty() {
-        true => !report.internal,
-        false => used.contains(&name(report)),
+    let has_clients = |report: &&InterfaceReport| {
+        if used.is_empty() { !report.internal } else { used.contains(&name(report)) }
     };
     // Hosts that another node does not reach either are down themselves.
     let is_shared = |report: &InterfaceReport| {

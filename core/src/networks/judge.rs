@@ -177,7 +177,8 @@ impl One<'_> {
             );
         }
         if able.len() == 1 {
-            let (left, broken) = (self.names(able), self.names(broken));
+            let left = self.names(able);
+            let broken = self.names(broken);
             return format!(
                 "only the interface of {left} works; that of {broken} has failed{others}"
             );
@@ -250,7 +251,8 @@ impl One<'_> {
     /// Broken pairs in words, the first few of them.
     fn name_pairs(self, pairs: &[(NodeId, NodeId)]) -> String {
         let one = |&(a, b): &(NodeId, NodeId)| {
-            let (x, y) = (self.name(a), self.name(b));
+            let x = self.name(a);
+            let y = self.name(b);
             match (self.hears(a, b), self.hears(b, a)) {
                 (true, _) => format!("{y} receives nothing from {x}, but {x} receives from {y}"),
                 (_, true) => format!("{x} receives nothing from {y}, but {y} receives from {x}"),

@@ -75,7 +75,8 @@ impl Outages {
             *self = Self::default();
             return Vec::new();
         };
-        let (me, database) = (cx.config.me, cx.database);
+        let me = cx.config.me;
+        let database = cx.database;
         let members: BTreeSet<NodeId> = view.members.keys().copied().collect();
         let up =
             |node: &NodeId| cx.membership.peers.get(node).is_some_and(|p| p.reach == Reach::Up);
@@ -119,7 +120,8 @@ impl Outages {
         nodes: &mut Nodes<'a>,
         group: &'a Group,
     ) -> Option<Update> {
-        let (from, database) = (cx.config.me.node, cx.database);
+        let from = cx.config.me.node;
+        let database = cx.database;
         let lately = self.sent.get(&group.id).is_some_and(|&(at, ownership)| {
             cx.now < at + if ownership == group.owned_since { REPEAT } else { RETURNED }
         });
@@ -141,8 +143,10 @@ impl Outages {
             .map_or(Duration::ZERO, |(patience, _)| patience);
         let is_over = |o: &Outage| cx.now >= o.begun + patience && o.may_leave_for(to, cx.now);
         let helps = |name: &String| self.all.get(name).is_some_and(is_over);
-        let network =
-            networks.into_iter().find(helps).filter(|_| nodes.reconnects(group, from, to))?;
+        let network = networks.into_iter().find(helps)?;
+        if !nodes.reconnects(group, from, to) {
+            return None;
+        }
         let cause = Cause::NetworkLost { node: from, network };
         nodes.place(group, to);
         self.sent.insert(group.id, (cx.now, group.owned_since));

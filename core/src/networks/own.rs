@@ -106,15 +106,20 @@ impl Interfaces {
     fn note(&mut self, cx: &mut Context<'_>, faults: BTreeMap<NetworkId, NetworkFault>) {
         let before = std::mem::replace(&mut self.faults, faults);
         for network in self.reports.iter().map(|r| r.network) {
-            let (old, new) = (before.get(&network).copied(), self.faults.get(&network).copied());
-            let Some(fault) = new.or(old).filter(|_| old != new) else { continue };
+            let old = before.get(&network).copied();
+            let new = self.faults.get(&network).copied();
+            let Some(fault) = new.or(old) else { continue };
+            if old == new {
+                continue;
+            }
             if old.is_some() {
                 self.back.insert(network);
             }
             if fault.is_certain() && !cx.config.client_networks.contains(&network) {
                 continue;
             }
-            let (node, what) = (cx.config.me.node, fault.lacks(&cx.config.network_name(network)));
+            let node = cx.config.me.node;
+            let what = fault.lacks(&cx.config.network_name(network));
             let (severity, text) = match new {
                 Some(_) => {
                     (Severity::Warning, format!("node {} does not have {what}", cx.name(node)))
@@ -176,7 +181,9 @@ pub(super) fn add_record(
         }
     }
     let open = matches!(status.state, Some(InterfaceState::Up | InterfaceState::Unreachable));
-    if let Some(fault) = cx.database.network_fault(node, &status.network).filter(|_| open) {
+    if let Some(fault) = cx.database.network_fault(node, &status.network)
+        && open
+    {
         status.state = Some(state(Some(fault)));
         status.why = format!("the node does not have {}", fault.lacks(&status.network));
     }

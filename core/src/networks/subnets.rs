@@ -59,7 +59,9 @@ impl Machine {
     fn doubt(&self, address: Subnet, network: &str) -> Option<String> {
         let (_, report) = self.0.iter().find(|(name, _)| name == network)?;
         let widest = around(report, address.ip).min();
-        if let Some(other) = self.fitting(address.ip).filter(|_| widest.is_none()) {
+        if let Some(other) = self.fitting(address.ip)
+            && widest.is_none()
+        {
             return Some(format!("it belongs to a subnet of network '{other}'"));
         }
         if report.internal {
@@ -74,7 +76,10 @@ impl Machine {
             let link_local = matches!(s.ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
             s.ip.is_ipv4() == address.ip.is_ipv4() && !s.is_host() && !link_local
         };
-        let own = report.subnets.iter().find(comparable).filter(|_| !address.is_host())?;
+        let own = report.subnets.iter().find(comparable)?;
+        if address.is_host() {
+            return None;
+        }
         Some(format!("it is in no subnet or route of that interface, which has {own}"))
     }
 }
@@ -108,9 +113,12 @@ impl Interfaces {
         request: &Request,
     ) -> Option<Request> {
         let Request::ResourceCreate { kind, properties, .. } = request else { return None };
-        let schema = kinds::built_in(kind).filter(|_| !properties.contains_key(NETWORK))?;
-        let (machine, address) =
-            (self.machine(config, database), Subnet::parse(schema.address(properties)?));
+        let schema = kinds::built_in(kind)?;
+        if properties.contains_key(NETWORK) {
+            return None;
+        }
+        let machine = self.machine(config, database);
+        let address = Subnet::parse(schema.address(properties)?);
         let routed = || machine.only_for_clients().filter(|_| address.is_none_or(Subnet::is_host));
         let network =
             address.and_then(|address| machine.fitting(address.ip)).or_else(routed)?.to_owned();
@@ -123,16 +131,26 @@ impl Interfaces {
 
     /// A line of `status` for each doubtful address that this node may have to run.
     pub(crate) fn misplaced(&self, config: &CoreConfig, database: &Database) -> Vec<Lack> {
-        let (machine, me) = (self.machine(config, database), config.me.node);
+        let machine = self.machine(config, database);
+        let me = config.me.node;
         let line = |r: &Resource| {
-            let (address, network) = (address(database, r)?, database.network_of(r)?);
-            let why = machine
-                .doubt(address, &network)
-                .filter(|_| !machine.has_substitute(database, r, address.ip, &network))?;
-            let (resource, address) = (r.name.clone(), address.to_string());
-            let of = Lacking::Subnet { resource, address, network, why };
-            let (node, group) = (config.node_name(me).into(), database.group_name(r.group));
-            database.may_own(r.group, me).then_some(Lack { node, group, of })
+            let address = address(database, r)?;
+            let network = database.network_of(r)?;
+            let why = machine.doubt(address, &network)?;
+            if machine.has_substitute(database, r, address.ip, &network) {
+                return None;
+            }
+            let of = Lacking::Subnet {
+                resource: r.name.clone(),
+                address: address.to_string(),
+                network,
+                why,
+            };
+            database.may_own(r.group, me).then_some(Lack {
+                node: config.node_name(me).into(),
+                group: database.group_name(r.group),
+                of,
+            })
         };
         database.resources().values().filter_map(line).collect()
     }

@@ -26,10 +26,8 @@ fn cluster() -> Rig {
 /// The disk thread of a node says how its way to the witness is.
 fn say(rig: &mut Rig, i: u8, works: bool) {
     let disk = "w1".to_owned();
-    let kind = match works {
-        true => EventKind::WitnessOpened { place: disk },
-        false => EventKind::DiskLost { disk },
-    };
+    let kind =
+        if works { EventKind::WitnessOpened { place: disk } } else { EventKind::DiskLost { disk } };
     let event = Event { kind, severity: Severity::Warning, text: "the way to the witness".into() };
     rig.input(n(i), Input::Report(event));
     // Events go to the others in batches.

@@ -203,7 +203,8 @@ impl Entry {
     }
 
     fn event(&self, severity: Severity, what: &str, error: Option<String>) -> Event {
-        let (request, by) = (self.request.clone(), self.by.clone());
+        let request = self.request.clone();
+        let by = self.by.clone();
         let who = match &by {
             Some(caller) if !caller.is_root() => {
                 format!(" (user {}, {})", caller.user, caller.way)

@@ -175,7 +175,7 @@ impl MirrorStatus {
         };
         let copies: Vec<_> = mirror.plan.copies.iter().zip(&mirror.reports).map(copy).collect();
         let health = health(&mirror.standing, &copies);
-        let left = to_go(mirror).filter(|_| health == Health::Syncing);
+        let left = if health == Health::Syncing { to_go(mirror) } else { None };
         let reported = mirror.reports.iter().flatten().map(|r| r.bytes).max().filter(|&b| b > 0);
         let mut status = Self {
             name: mirror.name.clone(),

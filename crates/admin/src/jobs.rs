@@ -74,13 +74,21 @@ impl Summary {
     /// The node that must stay paused, or that a failure has left so.
     #[must_use]
     pub fn drained(&self) -> Option<&String> {
-        self.node.as_ref().filter(|_| matches!(self.phase, Phase::Drained | Phase::Restarting))
+        if matches!(self.phase, Phase::Drained | Phase::Restarting) {
+            self.node.as_ref()
+        } else {
+            None
+        }
     }
 
     /// The node that the job makes absent.
     #[must_use]
     pub fn absent(&self) -> Option<&String> {
-        self.node.as_ref().filter(|_| matches!(self.phase, Phase::Restarting | Phase::Silent))
+        if matches!(self.phase, Phase::Restarting | Phase::Silent) {
+            self.node.as_ref()
+        } else {
+            None
+        }
     }
 }
 

@@ -70,7 +70,8 @@ impl Lack {
 
 impl fmt::Display for Lack {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Self { node, group, of }, what) = (self, self.predicate());
+        let Self { node, group, of } = self;
+        let what = self.predicate();
         let then = match of {
             Lacking::Disk { .. } | Lacking::Equipment { .. } => "cannot run there",
             Lacking::Start { .. } => UNTRIED,

@@ -80,7 +80,9 @@ fn ms(since: Instant) -> f64 {
 
 async fn ask(target: &Target, path: &str, count: usize) -> Result<Value, Failed> {
     let mut sender = target.connect().await?;
-    let (mut first, mut whole, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut first = Vec::new();
+    let mut whole = Vec::new();
+    let mut bytes = 0;
     for _ in 0..count {
         let began = Instant::now();
         let response = target.get(&mut sender, path).await?;
@@ -103,10 +105,13 @@ fn delay(line: &str) -> Option<f64> {
 
 /// Listens until standard input ends.
 async fn listen(target: &Target, count: usize) -> Result<Value, Failed> {
-    let (delays, turns) = (Arc::new(Mutex::new(Vec::new())), Arc::new(Semaphore::new(STRANGERS)));
+    let delays = Arc::new(Mutex::new(Vec::new()));
+    let turns = Arc::new(Semaphore::new(STRANGERS));
     let mut begun = Vec::new();
     for _ in 0..count {
-        let (target, delays, turns) = (target.clone(), Arc::clone(&delays), Arc::clone(&turns));
+        let target = target.clone();
+        let delays = Arc::clone(&delays);
+        let turns = Arc::clone(&turns);
         begun.push(tokio::spawn(async move {
             let turn = turns.acquire().await?;
             let mut sender = target.connect().await?;
@@ -145,7 +150,8 @@ async fn flood(target: &Target, a_second: u32, seconds: u64) -> Result<Value, Fa
         let target = target.clone();
         all.push(tokio::spawn(async move {
             let mut sender = target.connect().await?;
-            let (mut answers, mut next) = (0_u64, Instant::now());
+            let mut answers = 0_u64;
+            let mut next = Instant::now();
             while Instant::now() < end {
                 target.get(&mut sender, "/v1/groups").await?.into_body().collect().await?;
                 answers += 1;

@@ -36,8 +36,14 @@ pub(crate) struct Answer {
 
 impl Answer {
     pub(crate) fn text(kind: &'static str, body: impl Into<Bytes>) -> Self {
-        let (status, body) = (StatusCode::OK, body.into());
-        Self { status, kind, body, tag: None, location: None, goal: None }
+        Self {
+            status: StatusCode::OK,
+            kind,
+            body: body.into(),
+            tag: None,
+            location: None,
+            goal: None,
+        }
     }
 
     pub(crate) fn json(value: &impl Serialize) -> Result<Self, Problem> {
@@ -102,7 +108,8 @@ impl Context {
 
     /// The service would refuse it too, as something that is not valid: it has no other kind of refusal.
     fn check(&self, request: &Request) -> Result<(), Problem> {
-        let (has, needs) = (self.right, request.verb().right);
+        let has = self.right;
+        let needs = request.verb().right;
         if has >= needs {
             return Ok(());
         }

@@ -86,7 +86,8 @@ pub(crate) async fn body(request: Request<Incoming>, limit: usize) -> Result<Byt
     }
     let mut body = request.into_body();
     let read = async {
-        let (mut all, mut size) = (Vec::new(), 0);
+        let mut all = Vec::new();
+        let mut size = 0;
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|e| malformed(format!("the body is incomplete: {e}")))?;
             let Ok(data) = frame.into_data() else { continue };

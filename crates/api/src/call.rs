@@ -61,7 +61,8 @@ impl Call {
         let mut all = BTreeMap::new();
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            let (name, value) = (decode(name, true)?, decode(value, true)?);
+            let name = decode(name, true)?;
+            let value = decode(value, true)?;
             if !known.clone().any(|known| known == name) {
                 let known: Vec<&str> = known.collect();
                 let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };

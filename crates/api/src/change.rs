@@ -187,7 +187,8 @@ pub(crate) struct Pause {
 }
 
 pub(crate) fn pause_node(context: &Context, call: &Call) -> Answered {
-    let (name, Pause { drain }) = (call.name(0), call.body()?);
+    let name = call.name(0);
+    let Pause { drain } = call.body()?;
     let change = || node(context, call, Request::NodePause { node: call.name(0), drain });
     if drain { towards(context, call, Goal::Drained(name), change) } else { change() }
 }
@@ -353,14 +354,16 @@ pub(crate) fn delete_resource(context: &Context, call: &Call) -> Answered {
 }
 
 pub(crate) fn resource_online(context: &Context, call: &Call) -> Answered {
-    let (goal, name) = (Goal::Resource(call.name(0), Target::Online), call.name(0));
+    let goal = Goal::Resource(call.name(0), Target::Online);
+    let name = call.name(0);
     towards(context, call, goal, || {
         resource(context, call, Request::ResourceOnline { resource: name })
     })
 }
 
 pub(crate) fn resource_offline(context: &Context, call: &Call) -> Answered {
-    let (goal, name) = (Goal::Resource(call.name(0), Target::Offline), call.name(0));
+    let goal = Goal::Resource(call.name(0), Target::Offline);
+    let name = call.name(0);
     towards(context, call, goal, || {
         resource(context, call, Request::ResourceOffline { resource: name })
     })
@@ -401,8 +404,15 @@ const fn found_out() -> Exclusion {
 pub(crate) fn add_disk(context: &Context, call: &Call) -> Answered {
     let NewDisk { name: disk, disk: place, exclusion, with } = call.body()?;
     let spec = DiskSpec::parse(&place).map_err(|e| invalid(e.to_string()))?;
-    let (again, known, replaced) = (false, None, false);
-    let request = Request::DiskAdd { disk, spec, exclusion, with, again, known, replaced };
+    let request = Request::DiskAdd {
+        disk,
+        spec,
+        exclusion,
+        with,
+        again: false,
+        known: None,
+        replaced: false,
+    };
     context.change(call, &request)
 }
 

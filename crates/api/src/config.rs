@@ -70,7 +70,8 @@ pub(crate) fn put_json(context: &Context, call: &Call) -> Answered {
 }
 
 fn apply(context: &Context, call: &Call, text: &str) -> Answered {
-    let (delete, dry_run) = (call.flag("delete"), call.flag("dry_run"));
+    let delete = call.flag("delete");
+    let dry_run = call.flag("dry_run");
     if let Some(wanted) = &call.if_match
         && wanted != "*"
         && *wanted != config_tag(&context.service.status()?)

@@ -27,8 +27,7 @@ const fn get(
     query: &'static [Parameter],
     handler: fn(&Context, &Call) -> Result<Answer, Problem>,
 ) -> Route {
-    let (method, right, act) = ("GET", Right::Viewer, Act::Read(handler));
-    Route { method, path, right, query, act }
+    Route { method: "GET", path, right: Right::Viewer, query, act: Act::Read(handler) }
 }
 
 /// What only the pages ask. It belongs to them, and changes with them: the description of the API does not have it.

@@ -48,8 +48,8 @@ fn add(all: &mut Series, now_s: u64, samples: impl IntoIterator<Item = (String, 
 
 /// Takes samples until it is dropped.
 pub(crate) async fn record(server: &Server) {
-    let (history, ask) =
-        (&server.feed.history, |request| server.request(server.service().clone(), request));
+    let history = &server.feed.history;
+    let ask = |request| server.request(server.service().clone(), request);
     loop {
         let now_s = clock::now_us() / clock::SECOND;
         if let Ok(Reply::Networks { networks, .. }) =
@@ -84,7 +84,8 @@ pub(crate) fn samples(context: &Context, _: &Call) -> Result<Answer, Problem> {
 
 /// When each failover and move of the last week began, and its longest outage in microseconds.
 pub(crate) fn outages(context: &Context, _: &Call) -> Result<Answer, Problem> {
-    let (story, now_s) = (source::story(&context.service)?, clock::now_us() / clock::SECOND);
+    let story = source::story(&context.service)?;
+    let now_s = clock::now_us() / clock::SECOND;
     let all = incidents(&story);
     let points = all.iter().rev().map(|one| {
         let longest = one.outages().into_values().map(|(us, _)| us).max();

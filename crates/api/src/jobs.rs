@@ -55,7 +55,9 @@ struct RoleParameter {
 }
 
 fn describe(file: file::RoleFile) -> RoleStatus {
-    let (data, needs_disk, only_a_part) = (file.moving(), file.needs_disk(), file.is_only_a_part());
+    let data = file.moving();
+    let needs_disk = file.needs_disk();
+    let only_a_part = file.is_only_a_part();
     let packages = file.packages.into_iter().map(toml::Spanned::into_inner).collect();
     let parameters = file.parameter.into_iter().map(|(name, p)| RoleParameter {
         name: name.into_inner(),
@@ -77,7 +79,8 @@ fn describe(file: file::RoleFile) -> RoleStatus {
 }
 
 pub(crate) fn roles(context: &Context, _: &Call) -> Answered {
-    let (made, status) = (stored::roles(&context.service)?, context.service.summary()?);
+    let made = stored::roles(&context.service)?;
+    let status = context.service.summary()?;
     let all = file::all().into_iter().map(|(name, path)| {
         let own = made.iter().filter(|role| role.role == name);
         let groups = own.map(|role| role.group_name(&status).clone()).collect();
@@ -133,7 +136,9 @@ pub(crate) fn check_role(context: &Context, call: &Call) -> Answered {
 }
 
 pub(crate) fn remove_role(context: &Context, call: &Call) -> Answered {
-    let (group, to, part) = (call.name(0), call.text("to"), call.names.get(1).cloned());
+    let group = call.name(0);
+    let to = call.text("to");
+    let part = call.names.get(1).cloned();
     start(
         context,
         call,

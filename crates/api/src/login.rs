@@ -138,8 +138,8 @@ pub(crate) async fn by_link(
     let body = body(request, CREDENTIALS_MAX).await?;
     let Link { code } = Call { body, ..Call::default() }.body()?;
     let session = password::in_turn(server, {
-        let (service, request) =
-            (server.service().clone(), Question::AccessLogIn { link: Some(code) });
+        let service = server.service().clone();
+        let request = Question::AccessLogIn { link: Some(code) };
         move || Ok(service.ask(&request)?)
     });
     match session.await {

@@ -219,7 +219,8 @@ async fn on(service: &Service, mut access: Settings, api: &ApiSettings) -> io::R
 
 /// Listens, however often that fails, and tells the service how it goes.
 async fn listening(api: &ApiSettings, server: &Arc<Server>, tls: &Arc<Certificates>) {
-    let (port, mut said) = (api.port, None);
+    let port = api.port;
+    let mut said = None;
     let mut listeners = JoinSet::new();
     loop {
         let trouble = if listeners.is_empty() {
@@ -227,7 +228,8 @@ async fn listening(api: &ApiSettings, server: &Arc<Server>, tls: &Arc<Certificat
                 addresses(api, server).await.and_then(|at| listen::bind(at.as_deref(), port));
             let trouble = bound.as_ref().err().map(ToString::to_string);
             for listener in bound.into_iter().flatten() {
-                let (server, tls) = (Arc::clone(server), Arc::clone(tls));
+                let server = Arc::clone(server);
+                let tls = Arc::clone(tls);
                 listeners.spawn(async move { listen::serve(&listener, &server, &tls).await });
             }
             trouble

@@ -82,7 +82,8 @@ pub(crate) fn page(
 ) -> String {
     let mut page = Page::default();
     page.gauge("info", "The node that answers, and the functional level of its cluster.");
-    let (name, level) = (s.name.as_deref().unwrap_or_default(), s.protocol.to_string());
+    let name = s.name.as_deref().unwrap_or_default();
+    let level = s.protocol.to_string();
     let labels = [
         ("cluster", name),
         ("node", &s.node),

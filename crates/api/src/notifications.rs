@@ -74,9 +74,10 @@ pub(crate) struct Acknowledge {
 
 pub(crate) fn acknowledge(context: &Context, call: &Call) -> Answered {
     let Acknowledge { id, comment, undo } = call.body()?;
-    let request = match undo {
-        true => Request::ProblemAcknowledge { problem: id, severity: None, comment },
-        false => silences::acknowledge(&context.service.summary()?, &id, comment)?,
+    let request = if undo {
+        Request::ProblemAcknowledge { problem: id, severity: None, comment }
+    } else {
+        silences::acknowledge(&context.service.summary()?, &id, comment)?
     };
     context.change(call, &request)
 }

@@ -353,7 +353,8 @@ fn is_needed(content: &Value) -> bool {
 /// place of those that it refers to. Its numbers have 64 bits at most.
 fn close(schema: &mut Value, named: &Schemas) {
     if let Some(name) = schema["$ref"].as_str().and_then(|place| place.rsplit('/').next()) {
-        let (title, whole) = (name.into(), named[name].clone());
+        let title = name.into();
+        let whole = named[name].clone();
         *schema = whole;
         schema["title"] = title;
     }
@@ -449,7 +450,8 @@ fn without_titles(mut document: Value) -> Value {
 
 /// The whole description.
 fn document() -> Value {
-    let (mut paths, mut schemas) = (Map::new(), Schemas::new());
+    let mut paths = Map::new();
+    let mut schemas = Schemas::new();
     schemas.insert("ProblemDetails".into(), problem());
     for route in ROUTES {
         let operation = operation_of(route, &mut schemas);

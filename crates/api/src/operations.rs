@@ -164,7 +164,8 @@ async fn follow(
     let began = Instant::now();
     let mut failed_since = None;
     while !news.is_closed() {
-        let (goal, service) = (goal.clone(), service.clone());
+        let goal = goal.clone();
+        let service = service.clone();
         let look = move || look(&service, &goal);
         let turn = looks.acquire().await;
         let looked = tokio::task::spawn_blocking(look).await;

@@ -117,8 +117,16 @@ fn number<S: serde::Serializer>(status: &StatusCode, serializer: S) -> Result<S:
 impl Problem {
     pub(crate) fn new(kind: Kind, detail: impl Into<String>, advice: impl Into<String>) -> Self {
         let (_, status, exit, title) = kind.about();
-        let (detail, advice) = (detail.into(), advice.into());
-        Self { kind, title, status, detail, advice, exit, mistakes: Vec::new(), needs: None }
+        Self {
+            kind,
+            title,
+            status,
+            detail: detail.into(),
+            advice: advice.into(),
+            exit,
+            mistakes: Vec::new(),
+            needs: None,
+        }
     }
 
     /// Of a change of several parts.

@@ -118,7 +118,9 @@ pub(crate) fn resources(context: &Context, call: &Call) -> Answered {
     match context.ask(&Request::ResourceStatus { resource: None })? {
         Reply::Resources { mut resources } => {
             resources.retain(|r| wanted.as_ref().is_none_or(|group| r.group == *group));
-            if let Some(group) = wanted.filter(|_| resources.is_empty()) {
+            if let Some(group) = wanted
+                && resources.is_empty()
+            {
                 one_group(context, &group)?;
             }
             Answer::json(&json!({ "resources": resources }))
@@ -159,7 +161,8 @@ pub(crate) fn resource_type(context: &Context, call: &Call) -> Answered {
 
 /// All disks of the cluster, page by page.
 fn all_disks(context: &Context) -> Result<Vec<Disk>, Problem> {
-    let (mut disks, mut after) = (Vec::new(), None);
+    let mut disks = Vec::new();
+    let mut after = None;
     loop {
         let request = Request::TreeList { key: DISKS_KEY.into(), recursive: false, after };
         let (keys, more) = match context.ask(&request) {
@@ -318,7 +321,8 @@ pub(crate) fn tree(context: &Context, call: &Call) -> Answered {
 
 pub(crate) fn tree_keys(context: &Context, call: &Call) -> Answered {
     let key = confirmed_key(context, call)?;
-    let (recursive, after) = (call.flag("recursive"), call.text("after"));
+    let recursive = call.flag("recursive");
+    let after = call.text("after");
     match context.ask(&Request::TreeList { key, recursive, after })? {
         Reply::TreeKeys { keys, more } => {
             let next = if more { keys.last().map(|key| key.key.clone()) } else { None };

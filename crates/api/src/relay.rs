@@ -84,7 +84,8 @@ pub(crate) async fn relay(
     if call.caller.is_some() || call.token.is_some() {
         return Err(invalid("'caller' and 'token' come from the header: leave them out"));
     }
-    let (verb, caller) = (call.request.verb(), visitor.caller.clone());
+    let verb = call.request.verb();
+    let caller = visitor.caller.clone();
     if caller.right < verb.right {
         return Err(forbidden(caller.right, verb.right));
     }

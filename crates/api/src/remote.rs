@@ -77,7 +77,10 @@ fn address(url: &str) -> Option<(String, u16)> {
     let full = if url.contains("://") { url.to_owned() } else { format!("https://{url}") };
     let uri: Uri = full.parse().ok()?;
     let plain = matches!(uri.path(), "" | "/") && uri.query().is_none();
-    let host = uri.host().filter(|_| plain && uri.scheme_str() == Some("https"))?;
+    let host = uri.host()?;
+    if !plain || uri.scheme_str() != Some("https") {
+        return None;
+    }
     // Neither a user before it, nor anything but a port behind it.
     let port = match uri.authority()?.as_str().strip_prefix(host)? {
         "" => API_PORT,
@@ -105,8 +108,9 @@ async fn open(opening: &Opening) -> Result<(Far, Opened), Opened> {
     let stream = connected.map_err(|_| late())?.map_err(|e| lost(e.to_string()))?;
     let _ = stream.set_nodelay(true);
     let seen = Arc::new(Mutex::default());
-    let (expected, authorities) = (opening.fingerprint.clone(), opening.authorities.clone());
-    let pinned = Pinned { expected, authorities, seen: Arc::clone(&seen) };
+    let expected = opening.fingerprint.clone();
+    let pinned =
+        Pinned { expected, authorities: opening.authorities.clone(), seen: Arc::clone(&seen) };
     let name = ServerName::try_from(plain).map_err(|e| lost(e.to_string()))?;
     let config = pinned.config().map_err(|e| lost(e.to_string()))?;
     let shaken = timeout(CONNECTING, TlsConnector::from(config).connect(name, stream)).await;

@@ -7,7 +7,8 @@ use crate::routes::{ROUTES, Route};
 
 /// What stands in the braces of a path, if it fits.
 fn names<'a>(template: &str, path: &'a str) -> Option<Vec<&'a str>> {
-    let (mut template, mut path) = (template.split('/'), path.split('/'));
+    let mut template = template.split('/');
+    let mut path = path.split('/');
     let mut names = Vec::new();
     loop {
         match (template.next(), path.next()) {

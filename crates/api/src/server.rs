@@ -201,7 +201,8 @@ impl Server {
         (route, names): (&Route, Vec<String>),
         request: Request<Incoming>,
     ) -> Result<Response<Body>, Problem> {
-        let (caller, uri) = (&visitor.caller, request.uri().clone());
+        let caller = &visitor.caller;
+        let uri = request.uri().clone();
         if caller.right < route.right {
             return Err(forbidden(caller.right, route.right));
         }
@@ -218,7 +219,8 @@ impl Server {
         let body = self.room.body(&caller.user, request, limit).await?;
         let call = Call { names, query, body, if_match };
         let valid = {
-            let (server, visitor) = (Arc::clone(self), visitor.clone());
+            let server = Arc::clone(self);
+            let visitor = visitor.clone();
             move || server.access().is_some_and(|access| visitor.lasts(&access))
         };
         match route.act {
@@ -272,8 +274,11 @@ impl Server {
     }
 
     fn context(&self, visitor: &Visitor) -> Context {
-        let (service, feed) = (visitor.at(&self.service), Arc::clone(&self.feed));
-        Context { service, right: visitor.caller.right, feed }
+        Context {
+            service: visitor.at(&self.service),
+            right: visitor.caller.right,
+            feed: Arc::clone(&self.feed),
+        }
     }
 
     /// The owner of a token. A wrong one shuts no address out: 128 bits cannot be guessed.
@@ -371,7 +376,8 @@ impl Server {
         call: Call,
         handler: fn(&Context, &Call) -> Answered,
     ) -> Result<Response<Body>, Problem> {
-        let (patience, caller) = (patience(&call)?, &visitor.caller);
+        let patience = patience(&call)?;
+        let caller = &visitor.caller;
         let context = self.context(visitor);
         let asked = self.ask(&caller.user)?;
         let answer = self.run(|| {}, move || handler(&context, &call)).await?;

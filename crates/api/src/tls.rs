@@ -105,7 +105,8 @@ impl Certificates {
         address: IpAddr,
         name: Option<&str>,
     ) -> Result<Arc<ServerConfig>, TlsError> {
-        let (address, now) = (address.to_canonical(), SystemTime::now());
+        let address = address.to_canonical();
+        let now = SystemTime::now();
         let mut all = lock(&self.0);
         let (basis, made) = &mut *all;
         let name =

@@ -11,7 +11,8 @@ use crate::args::Args;
 /// The commands of a page: in blocks of code, and between backticks. Placeholders stay.
 fn commands(page: &str) -> Vec<String> {
     let page = page.replace("\\\n", " ");
-    let (mut found, mut code) = (Vec::new(), false);
+    let mut found = Vec::new();
+    let mut code = false;
     for line in page.lines() {
         if line.trim_start().starts_with("```") {
             code = !code;
@@ -60,7 +61,8 @@ fn every_command_of_the_documents_exists() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut args = Args::command();
     args.build();
-    let (mut wrong, mut seen) = (Vec::new(), 0);
+    let mut wrong = Vec::new();
+    let mut seen = 0;
     for folder in ["", "docs", "docs/resources", "docs/roles", "docs/internals"] {
         for entry in fs::read_dir(root.join(folder)).unwrap() {
             let path = entry.unwrap().path();

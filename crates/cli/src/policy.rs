@@ -268,7 +268,9 @@ pub(crate) fn resource(
     };
     let done = said("resource", &pairs)?;
     let reply = session.ask(&request)?;
-    if let Some(former) = former.as_ref().filter(|_| !flags.unchecked) {
+    if let Some(former) = former.as_ref()
+        && !flags.unchecked
+    {
         crate::commands::group::replicas::await_settings(session, former, &pairs)?;
     }
     output.reply(&reply, || done)?;

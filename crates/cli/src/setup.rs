@@ -218,7 +218,8 @@ fn piped() -> Option<String> {
 }
 
 fn answer(question: &str) -> Option<String> {
-    let (input, mut error) = (std::io::stdin(), std::io::stderr());
+    let input = std::io::stdin();
+    let mut error = std::io::stderr();
     if !is_attended() {
         return None;
     }
@@ -309,7 +310,8 @@ fn propose_witness(yes: bool, output: &mut Output) -> Option<String> {
     }
     output.progress("Disks that could be the witness (small, blank, on a storage network):");
     for (n, disk) in found.iter().enumerate() {
-        let (place, mib) = (disk.place.display(), disk.bytes >> 20);
+        let place = disk.place.display();
+        let mib = disk.bytes >> 20;
         output.progress(&format!("  {}  {place}  {mib} MiB  {}", n + 1, disk.model));
     }
     let said = if yes { None } else { answer("Number of the witness (Enter: none): ") };

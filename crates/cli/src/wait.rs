@@ -117,7 +117,8 @@ pub(crate) fn wait(
     let mut said = String::new();
     let mut failed_since: Option<Instant> = None;
     let mut last = None;
-    let (mut seen, mut has_failed) = (1, false);
+    let mut seen = 1;
+    let mut has_failed = false;
     loop {
         let answer = ask(&goal.question());
         let state = match &answer {

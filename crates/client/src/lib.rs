@@ -127,8 +127,11 @@ impl Client {
         let line = if self.caller.is_none() && !self.trial {
             json_line(request)
         } else {
-            let (caller, token) = (self.caller.clone(), self.token.clone());
-            let call = Call { caller, token, ..request.clone().into() };
+            let call = Call {
+                caller: self.caller.clone(),
+                token: self.token.clone(),
+                ..request.clone().into()
+            };
             json_line(&if self.trial { call.on_trial() } else { call })
         };
         let line = line.map_err(|e| ClientError::garbled(&self.path, e))?;

@@ -236,7 +236,8 @@ fn delete_resource(
     resource: &Resource,
     force: bool,
 ) -> Result<Update, Refusal> {
-    let (id, name) = (resource.id, &resource.name);
+    let id = resource.id;
+    let name = &resource.name;
     let failed = resource.state == ResourceState::Failed;
     if failed && !force && resource.condition.not_ended {
         return Err(Refusal::State(format!(

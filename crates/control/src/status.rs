@@ -91,7 +91,7 @@ fn node(facts: &Facts<'_>, id: NodeId) -> NodeStatus {
     let member = facts.view.and_then(|v| v.members.get(&id)).map(|m| m.inc);
     let me = id == facts.me.node;
     let heard = if me { Some(facts.me.inc) } else { facts.heard.get(&id).copied() };
-    let reach = facts.reach.get(&id).copied().filter(|_| !me);
+    let reach = if me { None } else { facts.reach.get(&id).copied() };
     let alive = me || matches!(reach, Some(Reach::Up | Reach::Suspected));
     let state = marked(facts.marks.get(&id), state_of(member, heard, alive));
     let paths = facts.paths.range((id, NetworkId(0))..=(id, NetworkId(u8::MAX)));
@@ -147,7 +147,8 @@ fn groups_of<'a>(
         members.entry(resource.group).or_default().push(resource);
     }
     // Only what bars a node is asked, and that depends on no clock.
-    let (up, nobody) = (facts.members(), BTreeSet::new());
+    let up = facts.members();
+    let nobody = BTreeSet::new();
     let nodes = Nodes::new(database, &up, &nobody, 0);
     let mut times = BTreeMap::new();
     let mut failover = |g: &Group| {
@@ -253,17 +254,21 @@ fn stranded(
 ) -> Option<String> {
     let bar = |node: &Node| Some((node.id, nodes.bars(group, node.id)?));
     let barred: Option<Vec<_>> = database.active_nodes().map(bar).collect();
-    let (name, why) = (facts.name(from), reasons(database, &barred?, from));
-    Some(match facts.marks.get(&from).is_some_and(|node| node.evicted) {
-        true => format!("node '{name}' is evicted, and no other node can take it ({why})"),
-        false => format!("it waits for node '{name}': no other node can take it ({why})"),
+    let name = facts.name(from);
+    let why = reasons(database, &barred?, from);
+    Some(if facts.marks.get(&from).is_some_and(|node| node.evicted) {
+        format!("node '{name}' is evicted, and no other node can take it ({why})")
+    } else {
+        format!("it waits for node '{name}': no other node can take it ({why})")
     })
 }
 
 fn because(facts: &Facts<'_>, database: &Database, nodes: &Nodes<'_>, group: &Group) -> String {
     // What failed on an owner that is lost is no longer why the group is down.
     let lost = facts.view.is_some() && group.owner.is_some_and(|owner| !facts.in_view(owner));
-    if let Some(why) = group.failed.as_ref().filter(|_| !lost) {
+    if let Some(why) = group.failed.as_ref()
+        && !lost
+    {
         return why.clone();
     }
     if let Some(why) = mirrors::waits(facts, database, group)

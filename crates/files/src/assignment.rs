@@ -70,8 +70,8 @@ pub fn scope(list: &GroupFiles, resources: &[ResourceStatus], roles: &[Instance]
         if kind == replica::NAME {
             others.extend(replica::read(properties).map(|server| server.data));
         }
-        if let Some(disk) =
-            physical_disk::read(properties).ok().filter(|_| kind == physical_disk::NAME)
+        if let Some(disk) = physical_disk::read(properties).ok()
+            && kind == physical_disk::NAME
         {
             let mounts =
                 disk.mount.into_iter().chain(disk.more.into_iter().map(|(_, mount)| mount));

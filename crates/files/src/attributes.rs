@@ -133,9 +133,10 @@ impl Accounts {
             }
         }
         for (name, value) in &attributes.extended {
-            let value = match name.as_bytes().starts_with(ACL) {
-                true => &self.acl_with_numbers(str::from_utf8(value)?)?,
-                false => value,
+            let value = if name.as_bytes().starts_with(ACL) {
+                &self.acl_with_numbers(str::from_utf8(value)?)?
+            } else {
+                value
             };
             fsetxattr(file, name, value, XattrFlags::empty())
                 .with_context(|| format!("its attribute {}", name.display()))?;

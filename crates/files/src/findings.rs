@@ -71,9 +71,10 @@ impl Assignment {
 
     pub(crate) fn stale(&self, why: &str) -> Drift {
         let Self { node, owner, group, .. } = self;
-        let what = match self.is_owner() {
-            true => format!("the files of node '{node}' are not copied: {why}"),
-            false => format!("node '{node}' has older files than '{}': {why}", owner.name),
+        let what = if self.is_owner() {
+            format!("the files of node '{node}' are not copied: {why}")
+        } else {
+            format!("node '{node}' has older files than '{}': {why}", owner.name)
         };
         let remedy = format!(
             "correct that, then run 'wolfpack files sync {group}'; 'journalctl -u wolfpack-files' on {node} has more"

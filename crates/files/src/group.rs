@@ -169,7 +169,9 @@ impl Worker {
             if assignment.asked.is_some() && assignment.asked != asked {
                 asked = assignment.asked;
                 failures = 0;
-                if let Some(replica) = self.replica.as_mut().filter(|_| assignment.is_owner()) {
+                if let Some(replica) = self.replica.as_mut()
+                    && assignment.is_owner()
+                {
                     replica.scanner.hurry();
                 }
             }
@@ -333,7 +335,9 @@ impl Worker {
         mut edited: Vec<Name>,
     ) -> Result<Vec<Drift>> {
         self.forget_undone()?;
-        if let Some((choice, keep)) = assignment.choice.as_ref().filter(|_| is_asked) {
+        if let Some((choice, keep)) = assignment.choice.as_ref()
+            && is_asked
+        {
             match choice.restore {
                 Some(restore) if keep.name == assignment.node => {
                     let mut restoration = Restoration::default();
@@ -354,8 +358,8 @@ impl Worker {
         }
         if is_asked {
             self.switchover = Some((now, now));
-        } else if let Some((_, copying)) =
-            self.switchover.as_mut().filter(|_| assignment.is_awaited)
+        } else if let Some((_, copying)) = self.switchover.as_mut()
+            && assignment.is_awaited
         {
             *copying = now;
         }
@@ -461,7 +465,8 @@ impl Worker {
         restore: Restore,
         told: &mut Restoration,
     ) -> Result<()> {
-        let (around, id) = (Arc::clone(&self.around), self.id.clone());
+        let around = Arc::clone(&self.around);
+        let id = self.id.clone();
         // What a node that cannot be reached has kept counts as lost.
         let nodes = assignment.copies.iter().flat_map(|peer| around.connect(&id, assignment, peer));
         let replica = self.replica()?;

@@ -46,7 +46,8 @@ pub(crate) struct Mover {
 impl Mover {
     /// The parent of `to` must exist, and no link may lead to either.
     pub(crate) fn new(from: &Path, to: &Path) -> Self {
-        let (from, to) = (from.into(), to.into());
+        let from = from.into();
+        let to = to.into();
         Self {
             from,
             to,
@@ -90,9 +91,12 @@ impl Mover {
 
     fn carry_file(&mut self, path: &Path) -> Result<()> {
         path.parent().into_iter().try_for_each(|above| self.provide(above))?;
-        let (source, target) = (below(&self.from, path), below(&self.to, path));
-        let (mut from, mut to) = (Parent::default(), Parent::default());
-        let ((from, name), (to, _)) = (from.of(&source)?, to.of(&target)?);
+        let source = below(&self.from, path);
+        let target = below(&self.to, path);
+        let mut from = Parent::default();
+        let mut to = Parent::default();
+        let (from, name) = from.of(&source)?;
+        let (to, _) = to.of(&target)?;
         match renameat(from, name, to, name) {
             Err(Errno::XDEV) => {}
             moved => return Ok(moved?),
@@ -101,7 +105,8 @@ impl Mover {
         let about = source.symlink_metadata()?;
         if about.is_symlink() {
             symlinkat(fs::read_link(&source)?, to, name)?;
-            let (user, group) = (Uid::from_raw(about.uid()), Gid::from_raw(about.gid()));
+            let user = Uid::from_raw(about.uid());
+            let group = Gid::from_raw(about.gid());
             chownat(to, name, Some(user), Some(group), AtFlags::SYMLINK_NOFOLLOW)?;
         } else {
             let mut original = nofollow::open(&source)?;

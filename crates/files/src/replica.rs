@@ -84,7 +84,8 @@ impl Replica {
         store.recover(Some(id))?;
         let index = store.index(id, scope)?;
         store.kept.begin(group, false)?;
-        let (manifest, kept) = (index.manifest.clone(), Arc::clone(&store.kept));
+        let manifest = index.manifest.clone();
+        let kept = Arc::clone(&store.kept);
         let base = Some(manifest.read().state());
         Ok(Self {
             id: id.into(),
@@ -144,7 +145,8 @@ impl Replica {
         let is_resized =
             (&own.head.scope, &own.head.mounts) != (&delta.head.scope, &delta.head.mounts);
         let differing = delta.entries.iter().filter(|(name, new)| {
-            let (old, new) = (own.get(name), new.as_ref());
+            let old = own.get(name);
+            let new = new.as_ref();
             !are_alike(old, new) || old.map(|e| e.modified) != new.map(|e| e.modified)
         });
         for (name, _) in differing.take(OPEN_MAX + 1) {
@@ -219,7 +221,8 @@ impl Replica {
         }
         let undone = std::mem::take(&mut staged.course.undone);
         let open = std::mem::take(&mut staged.course.open);
-        let (base, former_open) = (self.base.take(), std::mem::replace(&mut self.open, open));
+        let base = self.base.take();
+        let former_open = std::mem::replace(&mut self.open, open);
         let switched = self.switch(staged, gate).inspect_err(|_| {
             self.base = base;
             self.open.extend(former_open);

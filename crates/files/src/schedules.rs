@@ -51,12 +51,13 @@ fn is_guarded(line: &str) -> bool {
 }
 
 fn has_unguarded_job(text: &str, is_table: bool) -> bool {
-    let is_job = |line: &str| match is_table {
-        true => {
+    let is_job = |line: &str| {
+        if is_table {
             line.starts_with(|c: char| c.is_ascii_digit() || "*@".contains(c))
                 && !line.contains("run-parts --report /etc/cron.")
+        } else {
+            !["#!", "set ", "PATH="].iter().any(|start| line.starts_with(start))
         }
-        false => !["#!", "set ", "PATH="].iter().any(|start| line.starts_with(start)),
     };
     statements(&text.replace("\\\n", " ")).any(|line| is_job(line) && !is_guarded(line))
 }
@@ -78,7 +79,9 @@ impl View<'_> {
 
     /// The links on the way to a file, and lastly the file.
     fn way_to(&self, path: &Path) -> Vec<PathBuf> {
-        let (mut way, mut real, mut rest) = (Vec::new(), PathBuf::new(), path.to_owned());
+        let mut way = Vec::new();
+        let mut real = PathBuf::new();
+        let mut rest = path.to_owned();
         while let Some(next) = rest.components().next().filter(|_| way.len() < LINKS_MAX) {
             if next == Component::ParentDir {
                 real.pop();

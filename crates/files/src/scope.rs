@@ -63,9 +63,12 @@ impl Filter {
             return false;
         };
         // A name excludes only what is below a root; a path also excludes the roots below it.
-        path.ancestors().all(|above| match above.starts_with(root) && above != root {
-            true => !self.excludes(above),
-            false => !self.paths.iter().any(|pattern| pattern.matches_path(above)),
+        path.ancestors().all(|above| {
+            if above.starts_with(root) && above != root {
+                !self.excludes(above)
+            } else {
+                !self.paths.iter().any(|pattern| pattern.matches_path(above))
+            }
         })
     }
 

@@ -390,7 +390,8 @@ impl Target {
     /// Moves what is at `from` among the former files, as that of `path`.
     fn keep(&mut self, from: Place<'_>, path: &Path) -> Result<(), Failure> {
         path.parent().into_iter().try_for_each(|above| self.provide(above))?;
-        let (place, mut parent) = (below(&self.old, path), Parent::default());
+        let place = below(&self.old, path);
+        let mut parent = Parent::default();
         let to = parent.of(&place)?;
         match rename_to_vacancy(from, to) {
             Err(Errno::EXIST) => Ok(rename_to_vacancy(from, (to.0, &set_aside(to.1)?))?),
@@ -399,7 +400,8 @@ impl Target {
     }
 
     fn put(&mut self, path: &Path, real: io::Result<Place<'_>>, inode: u64) -> Result<(), Failure> {
-        let (place, mut parent) = (below(&self.new, path), Parent::default());
+        let place = below(&self.new, path);
+        let mut parent = Parent::default();
         // An interrupted call has taken the whole step.
         let Some(about) = if_present(place.symlink_metadata())? else { return Ok(()) };
         let staged = parent.of(&place)?;

@@ -142,8 +142,16 @@ impl<'a> Walk<'a> {
         mounts: &'a [Name],
         watch: &'a mut Watch,
     ) -> Self {
-        let (reader, found) = (Reader::new(), Found::default());
-        Self { old, filter, mounts, watch, reader, found, changed: Vec::new(), changed_bytes: 0 }
+        Self {
+            old,
+            filter,
+            mounts,
+            watch,
+            reader: Reader::new(),
+            found: Found::default(),
+            changed: Vec::new(),
+            changed_bytes: 0,
+        }
     }
 
     /// The path is no longer in the scope.

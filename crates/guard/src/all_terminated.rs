@@ -50,8 +50,8 @@ struct News {
 
 impl Announcer {
     pub(super) fn new(config: &Config) -> Self {
-        let (networks, peers) = (Vec::new(), BTreeMap::new());
-        let mut new = Self { networks, port: 0, own: None, peers, news: None };
+        let mut new =
+            Self { networks: Vec::new(), port: 0, own: None, peers: BTreeMap::new(), news: None };
         new.know(config);
         new
     }

@@ -59,8 +59,14 @@ impl Custody {
         if inode.is_some() {
             cgroup.freeze().map_err(|e| format!("{} cannot be frozen: {e}", cgroup.name()))?;
         }
-        let (members, anchors) = (None, Vec::new());
-        self.wards.push(Ward { resource, cgroup, inode, members, anchors, is_anchored: false });
+        self.wards.push(Ward {
+            resource,
+            cgroup,
+            inode,
+            members: None,
+            anchors: Vec::new(),
+            is_anchored: false,
+        });
         Ok(())
     }
 
@@ -203,7 +209,8 @@ impl Ward {
             if is_first || known.contains(&process.parent) {
                 members.push(process.id);
             } else if tree::signal(process.id, Signal::SIGKILL) {
-                let (process, name) = (tree::describe(&process), self.cgroup.name());
+                let process = tree::describe(&process);
+                let name = self.cgroup.name();
                 tracing::warn!("killed {process}, which was started in {name} during the hold");
             }
         }

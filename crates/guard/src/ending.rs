@@ -248,7 +248,9 @@ impl Ending {
         }
         // At boot there is nothing to wait for, and the kernel may take seconds to load nftables.
         if left.is_empty() {
-            left.extend(self.clear_sockets(now, hands.silencer).filter(|_| !entries.is_empty()));
+            if !entries.is_empty() {
+                left.extend(self.clear_sockets(now, hands.silencer));
+            }
         }
         if left.is_empty() {
             self.units = entries.iter().filter_map(unit_of).cloned().collect();
@@ -293,7 +295,8 @@ impl Ending {
         if let Err(e) = hands.permits.withdraw_all() {
             error_once(format!("the permits of units cannot be withdrawn: {e}"));
         }
-        let (is_first, mut tags) = (self.sockets == Sockets::Open, BTreeMap::new());
+        let is_first = self.sockets == Sockets::Open;
+        let mut tags = BTreeMap::new();
         // Services of systemd are no descendants of the guard, and a hold may have frozen any of these.
         for entry in entries.iter().filter(|e| e.of_this_boot()) {
             let Some(cgroup) = entry.what.cgroup() else { continue };

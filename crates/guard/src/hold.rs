@@ -114,7 +114,8 @@ impl Hold {
             gates = Some(Suspension::begin(poke.as_fd())?);
             filter([&whole].into_iter().chain(&guard.units), silencer);
         }
-        let (entries, mut custody) = (holdable(ledger)?, Custody::default());
+        let entries = holdable(ledger)?;
+        let mut custody = Custody::default();
         // The next run of a job's unit makes the control group anew, and is refused for lack of a permit.
         let has_ended =
             |e: &Entry| e.job.is_some() && e.what.cgroup().and_then(Cgroup::inode).is_none();
@@ -296,7 +297,8 @@ impl Hold {
         }
         match (self.phase, lease) {
             (Phase::Silent { .. }, Some(lease)) => {
-                let (keep, remove) = (self.addresses(true), self.addresses(false));
+                let keep = self.addresses(true);
+                let remove = self.addresses(false);
                 let mut dead = Footprint::default();
                 self.dropped().for_each(|entry| dead.merge(&entry.footprint));
                 silencer.order(Order::Restore { dead, keep, remove, lease: Arc::clone(lease) });

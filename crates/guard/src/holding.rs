@@ -69,7 +69,8 @@ impl Guard {
 
     pub(super) fn step_hold(&mut self, now: Instant) {
         self.drop_groups(now);
-        let (limit, times) = (self.node.config.hold, (now, self.margin()));
+        let limit = self.node.config.hold;
+        let times = (now, self.margin());
         let Some(hold) = &mut self.hold else { return };
         let lease = self.lease.as_ref().filter(|lease| lease.remaining(now).is_some());
         match hold.step(times, lease, &self.silencer) {

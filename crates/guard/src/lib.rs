@@ -450,7 +450,8 @@ impl Guard {
             }
         };
         let ending = matches!(self.state, State::Ending(_));
-        let (now, lease_end) = (boottime(), self.lease_end);
+        let now = boottime();
+        let lease_end = self.lease_end;
         let Some(watchdog) = self.watchdog.as_mut() else { return };
         // What ends without having been held needs no timer that is not running.
         let needed = needed && (!ending || watchdog.counts());
@@ -520,7 +521,8 @@ impl Guard {
         };
         ending.continues.iter().for_each(|section| section.beat(now));
         let left = ending.step(now, &mut hands);
-        let (instance, why) = (ending.instance, ending.why.clone());
+        let instance = ending.instance;
+        let why = ending.why.clone();
         if left.is_empty() {
             let took = boottime().since(ending.since);
             let unproven = std::mem::take(&mut ending.unproven);
@@ -554,7 +556,9 @@ impl Guard {
                 left = left.join(", "),
                 "not everything could be stopped in time: {why}"
             );
-            if let Some(me) = instance.filter(|_| ending.continues.is_none()) {
+            if let Some(me) = instance
+                && ending.continues.is_none()
+            {
                 self.tell(&GuardEvent::Terminated { me, why, left });
             }
         }

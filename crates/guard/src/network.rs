@@ -121,7 +121,8 @@ impl Network {
     pub(super) fn start(poke: OwnedFd, kernels: [Box<dyn Kernel>; 2]) -> io::Result<Self> {
         let shared = Arc::new(Shared { orders: Mutex::default(), changed: Condvar::new(), poke });
         let [leases, addresses] = kernels;
-        let (first, second) = (Arc::clone(&shared), Arc::clone(&shared));
+        let first = Arc::clone(&shared);
+        let second = Arc::clone(&shared);
         let named = |name: &str| thread::Builder::new().name(name.into()).stack_size(STACK);
         named("leases").spawn(move || first.leases(leases))?;
         named("addresses").spawn(move || second.addresses(addresses))?;
@@ -200,7 +201,9 @@ impl Shared {
                     thread::sleep(AGAIN);
                 }
                 orders = self.lock();
-                orders.shut.extend(shut.is_err().then_some(ip));
+                if shut.is_err() {
+                    orders.shut.insert(ip);
+                }
             } else if let Some(renewal) = orders.lease.take() {
                 drop(orders);
                 if let Err(e) = kernel.lease(&renewal.claims, &|| renewal.remaining()) {

@@ -147,7 +147,8 @@ impl Watchdog {
 
     /// As the service is told.
     pub(crate) fn state(&self) -> WatchdogState {
-        let (device, seconds) = (self.timer.name(), self.timeout.as_secs());
+        let device = self.timer.name();
+        let seconds = self.timeout.as_secs();
         match &self.failure {
             Some(why) => WatchdogState::Failed { device, why: why.clone() },
             None if self.counts => WatchdogState::Counts { device, seconds },

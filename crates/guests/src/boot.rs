@@ -41,8 +41,8 @@ impl Subject {
 
     /// The records with which the guest would boot.
     pub(crate) fn next_boot(&self) -> Result<(Followed, Images)> {
-        let (defined, mut images) =
-            (self.as_defined()?, self.stored.get::<Images>(IMAGES)?.unwrap_or_default());
+        let defined = self.as_defined()?;
+        let mut images = self.stored.get::<Images>(IMAGES)?.unwrap_or_default();
         let mut next = self.stored.get(FOLLOWED)?.unwrap_or_else(|| defined.clone());
         let last = next.with_changes()?;
         let text = if next.origin == defined.origin { &last } else { &defined.definition };
@@ -69,7 +69,8 @@ impl Subject {
             });
             found.map(|found| xml.with_images(&found))
         };
-        let (text, last) = (newest(&Xml::parse(text)?)?, newest(&Xml::parse(&last)?)?);
+        let text = newest(&Xml::parse(text)?)?;
+        let last = newest(&Xml::parse(&last)?)?;
         let xml = Xml::parse(&text)?;
         // No record has a snapshot that was made while the guest was off, or before it moved in.
         next.begin(
@@ -137,9 +138,12 @@ impl Subject {
             .stored
             .get::<Followed>(FOLLOWED)?
             .filter(|f| f.node == self.node && f.seen.is_some());
-        let Some(mut followed) = own.filter(|_| definition_file(&self.name()).exists()) else {
+        let Some(mut followed) = own else {
             return Ok(());
         };
+        if !definition_file(&self.name()).exists() {
+            return Ok(());
+        }
         followed.see_inactive(virsh::inactive(&self.name())?)?;
         self.put(FOLLOWED, &followed)
     }
@@ -153,9 +157,10 @@ impl Subject {
         self.install_files(&next)?;
         self.define(&next.definition)?;
         // Elsewhere the snapshots are brought once it runs: they must not delay a failover.
-        next.seen = match next.seen.is_some() && next.node == self.node {
-            true => Some(checksum(&virsh::inactive(&self.name())?)),
-            false => None,
+        next.seen = if next.seen.is_some() && next.node == self.node {
+            Some(checksum(&virsh::inactive(&self.name())?))
+        } else {
+            None
         };
         (next.node, next.overlays) = (self.node.clone(), overlays::find(&images.now));
         self.files.write(MEMORY, next.memory.as_deref().unwrap_or_default())?;

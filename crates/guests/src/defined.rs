@@ -75,7 +75,8 @@ pub(crate) fn release(run_dir: &Path, name: &str) -> Result<()> {
 
 impl Subject {
     pub(crate) fn define(&self, definition: &str) -> Result<()> {
-        let (id, name) = (&self.files.id, self.name());
+        let id = &self.files.id;
+        let name = self.name();
         // Its property may have got another name or UUID.
         if !has_uuid_of(&name, definition)? {
             withdraw(id)?;

@@ -197,9 +197,12 @@ impl Files {
     /// # Errors
     /// Something of it is left.
     pub fn discard(&self, virsh: impl Fn(&[&str]) -> Result<String, String>) -> io::Result<()> {
-        let Some(domain) = self.domain().filter(|_| self.receipt().is_some()) else {
+        let Some(domain) = self.domain() else {
             return Ok(());
         };
+        if self.receipt().is_none() {
+            return Ok(());
+        }
         // Also without a process: libvirt may be making one.
         if let (Err(why), Some(_)) = (virsh(&["destroy", &domain]), self.qemu()) {
             return Err(io::Error::other(why));

@@ -79,8 +79,9 @@ impl Needs {
         let backing =
             Vec::from_iter(Xml::parse(&live.text)?.backing().filter(|name| name.starts_with('/')));
         let own = |index| stand_in::path(&guest.files.id, index);
-        let (mut stand_ins, mut paths, mut way) =
-            (Vec::new(), live.media.clone(), storage::way(&live));
+        let mut stand_ins = Vec::new();
+        let mut paths = live.media.clone();
+        let mut way = storage::way(&live);
         for path in live.disks.iter().flat_map(|disk| &disk.path).chain(&backing) {
             match (0..live.disks.len().max(defined.disks.len()))
                 .find(|&index| own(index) == Path::new(path))
@@ -155,10 +156,11 @@ impl Needs {
             virsh::run(&[command, &machine].concat()).err().filter(|why| why.contains(words))
         };
         // An emulator leaves out the features that it lacks, on every node alike.
-        let file = files
-            .write("processor", &self.processor)
-            .ok()
-            .filter(|_| self.hypervisor == "kvm" && self.host.is_none());
+        let file = if self.hypervisor == "kvm" && self.host.is_none() {
+            files.write("processor", &self.processor).ok()
+        } else {
+            None
+        };
         let processor = || refuses(&["hypervisor-cpu-compare", &file?, "--error"], "incompatible");
         refuses(&["domcapabilities"], "is not supported by").or_else(processor).map_or(Ok(()), Err)
     }

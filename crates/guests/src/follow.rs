@@ -47,8 +47,9 @@ impl Watch {
         paths.iter().flat_map(|path| path.ancestors().take(2)).for_each(|path| bell.watch(path));
         let stamp =
             |path: &PathBuf| path.metadata().ok().map(|about| [about.ctime(), about.ctime_nsec()]);
-        let (stamps, is_locked, now) =
-            (Vec::from_iter(paths.iter().map(stamp)), subject.files.is_locked(), Instant::now());
+        let stamps = Vec::from_iter(paths.iter().map(stamp));
+        let is_locked = subject.files.is_locked();
+        let now = Instant::now();
         let has_changed = (&stamps, is_locked) != (&self.stamps, self.is_locked);
         let is_due = has_changed || self.due.is_none_or(|at| now >= at);
         if is_due {
@@ -97,9 +98,11 @@ impl Follower {
         bell: &Arc<Bell>,
         look: fn(&Self, &Subject, &Bell, &mut T),
     ) {
-        let (weak, bell) = (Arc::downgrade(self), Arc::clone(bell));
+        let weak = Arc::downgrade(self);
+        let bell = Arc::clone(bell);
         thread::spawn(move || {
-            let (mut memory, mut heard) = (T::default(), 0);
+            let mut memory = T::default();
+            let mut heard = 0;
             while let Some(follower) = weak.upgrade() {
                 let subject = Arc::clone(&lock(&follower.subject));
                 look(&follower, &subject, &bell, &mut memory);

@@ -48,7 +48,8 @@ impl Followed {
     /// Unless it was edited, the text stays: libvirt adds a machine type that an older node may lack.
     pub(crate) fn see_inactive(&mut self, text: String) -> Result<()> {
         if self.seen.replace(checksum(&text)) != self.seen {
-            let (old, new) = (sources(&self.definition)?, sources(&text)?);
+            let old = sources(&self.definition)?;
+            let new = sources(&text)?;
             self.changes.retain(|key, _| old.get(key) == new.get(key));
             self.definition = text;
         }
@@ -56,8 +57,9 @@ impl Followed {
     }
 
     pub(crate) fn see_live(&mut self, text: &str) -> Result<()> {
-        let (defined, live, devices) =
-            (sources(&self.definition)?, sources(text)?, Xml::parse(text)?.devices());
+        let defined = sources(&self.definition)?;
+        let live = sources(text)?;
+        let devices = Xml::parse(text)?.devices();
         for key in live.keys().chain(self.live.keys()) {
             if live.get(key) != self.live.get(key) || self.changes.contains_key(key) {
                 self.changes

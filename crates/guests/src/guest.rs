@@ -111,8 +111,9 @@ struct Memory {
 
 /// Returns when the group has no guest any more.
 pub(crate) fn watch(config: &Config, bell: &Arc<Bell>, news: &Receiver<GroupStatus>) {
-    let (mut memory, mut known, mut trouble) =
-        (Memory::default(), None::<(GroupStatus, Instant)>, None);
+    let mut memory = Memory::default();
+    let mut known = None::<(GroupStatus, Instant)>;
+    let mut trouble = None;
     for group in news {
         if group.moving_to.is_none()
             && known.as_ref().is_some_and(|(was, at)| *was == group && at.elapsed() < CALM)
@@ -179,13 +180,12 @@ fn tend(config: &Config, bell: &Arc<Bell>, group: &GroupStatus, memory: &mut Mem
         }
     }
     // Not during a move: it would compete with the guest's start.
-    let Some(needs) = guest
-        .stored
-        .get::<Needs>(NEEDS_VALUE)?
-        .filter(|_| group.as_wanted && group.moving_to.is_none())
-    else {
+    let Some(needs) = guest.stored.get::<Needs>(NEEDS_VALUE)? else {
         return Ok(());
     };
+    if !group.as_wanted || group.moving_to.is_some() {
+        return Ok(());
+    }
     if is_news(&memory.tested, &needs) {
         guest.stored.put(&way_value(&config.name), &needs.way_here(&subject))?;
         memory.tested = Some((needs, Instant::now()));

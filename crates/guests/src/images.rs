@@ -69,7 +69,9 @@ impl Images {
         rules: &Rules,
         defined: &BTreeMap<String, Image>,
     ) -> Result<BTreeMap<String, Image>, String> {
-        if let Some(switch) = self.now.switch.clone().filter(|_| rules.holds(Rule::GuestSwitch)) {
+        if let Some(switch) = self.now.switch.clone()
+            && rules.holds(Rule::GuestSwitch)
+        {
             return Err(switch);
         }
         let all = defined.iter().filter(|_| rules.holds(Rule::GuestImages)).filter_map(

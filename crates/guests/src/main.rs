@@ -87,8 +87,9 @@ fn look(config: &Arc<Config>, bell: &Arc<Bell>, workers: &mut Workers) -> Result
     workers.retain(|id, _| groups.iter().any(|group| group.id == *id));
     for group in groups.into_iter().filter(|group| group.unknown.is_none()) {
         let worker = workers.entry(group.id.clone()).or_insert_with(|| {
-            let ((worker, news), config, bell) =
-                (sync_channel(0), Arc::clone(config), Arc::clone(bell));
+            let (worker, news) = sync_channel(0);
+            let config = Arc::clone(config);
+            let bell = Arc::clone(bell);
             thread::spawn(move || guest::watch(&config, &bell, &news));
             worker
         });

@@ -55,16 +55,21 @@ pub(crate) fn tidy(files: &Files, stored: &Stored, is_wanted: bool) -> Result<()
 /// Returns when the record has changed.
 pub(crate) fn run(guest: &Guest<'_>, record: &Record) -> Result<()> {
     let Stage::Sends { certificate, .. } = &record.stage else { return Ok(()) };
-    let (_turn, Guest { config, files, stored, .. }) = (lock(&TURN), guest);
+    let _turn = lock(&TURN);
+    let Guest { config, files, stored, .. } = guest;
     let is_answered =
         stored.get::<Answer>(ANSWER_VALUE)?.is_some_and(|answer| answer.number == record.number);
-    let Some(lock) = files.lock()?.filter(|_| !is_answered) else { return Ok(()) };
+    let Some(lock) = files.lock()? else { return Ok(()) };
+    if is_answered {
+        return Ok(());
+    }
     // This node may have started the guest itself meanwhile.
     if stored.record()? != *record {
         return Ok(());
     }
     let needs: Needs = stored.get(NEEDS_VALUE)?.context("the source has not described it")?;
-    let (way, identity) = (needs.way_here(guest.subject), Identity::new()?);
+    let way = needs.way_here(guest.subject);
+    let identity = Identity::new()?;
     let addresses = Vec::from_iter(port::addresses(config).map(|(_, address)| address));
     stored.put(&way_value(&config.name), &way)?;
     let is_leaving = Files::new(&config.run_dir, LEAVING).is_locked();

@@ -73,7 +73,9 @@ impl Subject {
 
     /// Returns why the guest could not fail over. `is_sender`: the caller has the guest's lock.
     pub(crate) fn record_definition(&self, is_sender: bool) -> Result<Option<String>> {
-        let (_turn, name, runs) = (self.files.turn(TURN)?, self.name(), self.qemu().is_some());
+        let _turn = self.files.turn(TURN)?;
+        let name = self.name();
+        let runs = self.qemu().is_some();
         if !self.is_here()? || self.files.is_locked() && !is_sender {
             return Ok(None);
         }
@@ -102,7 +104,8 @@ impl Subject {
     }
 
     fn see_running(&self, followed: &mut Followed) -> Result<Option<String>> {
-        let (sight, live) = (self.record_images()?, virsh::live(&self.name())?);
+        let sight = self.record_images()?;
+        let live = virsh::live(&self.name())?;
         followed.see_live(&live)?;
         let found = overlays::find(&sight);
         if sight.switch.is_none() && self.sight()? == sight {

@@ -26,7 +26,9 @@ fn can_revert(snapshot: &str, versions: &str) -> bool {
 }
 
 pub(crate) fn run(subject: &Subject, snapshot: &str) -> Result<()> {
-    let (files, name, began) = (&subject.files, subject.name(), Instant::now());
+    let files = &subject.files;
+    let name = subject.name();
+    let began = Instant::now();
     ensure!(
         subject.qemu().is_some() && subject.is_host()?,
         "the guest does not run on this node; see 'wolfpack status'"
@@ -46,7 +48,9 @@ pub(crate) fn run(subject: &Subject, snapshot: &str) -> Result<()> {
     virsh::ask(&["destroy", &name])?;
     loop {
         let is_starting = files.is_locked();
-        if let Some(error) = files.read(REVERTED).filter(|_| !is_starting) {
+        if let Some(error) = files.read(REVERTED)
+            && !is_starting
+        {
             ensure!(error.is_empty(), "{error}; the guest boots instead");
             return Ok(());
         }

@@ -35,13 +35,12 @@ static TURN: Mutex<()> = Mutex::new(());
 pub(crate) fn run(guest: &Guest<'_>, former: &Record, to: &str) -> Result<()> {
     let _turn = lock(&TURN);
     // While this is held, the monitor does not take the end of QEMU for a failure.
-    let Some(_lock) = guest
-        .files
-        .lock()?
-        .filter(|_| is_wanted(guest, to).is_ok() || guest.is_down(to) || guest.is_barred(to))
-    else {
+    let Some(_lock) = guest.files.lock()? else {
         return Ok(());
     };
+    if is_wanted(guest, to).is_err() && !guest.is_down(to) && !guest.is_barred(to) {
+        return Ok(());
+    }
     let described = describe(guest);
     let identity = Identity::new()?;
     described.iter().try_for_each(|(needs, _)| guest.stored.put(NEEDS_VALUE, needs))?;

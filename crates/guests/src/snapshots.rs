@@ -37,7 +37,8 @@ pub(crate) fn list(guest: &str) -> Result<Vec<(&'static str, String)>> {
 }
 
 pub(crate) fn read(guest: &str) -> Result<Packed> {
-    let (names, mut all) = (list(guest)?, Vec::new());
+    let names = list(guest)?;
+    let mut all = Vec::new();
     let current = names
         .first()
         .and_then(|_| virsh::run(&["snapshot-current", guest, "--name"]).ok())

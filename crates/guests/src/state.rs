@@ -120,8 +120,8 @@ fn other_user(directories: &[&str], medium: &Path, guest: &str) -> Option<String
 impl Copy {
     /// libvirt gives the file to the right user when the guest starts.
     fn install(&self, path: &Path, guest: &str, is_last_host: bool) -> Result<()> {
-        let (content, modified) =
-            (self.content.bytes()?, path.metadata().and_then(|about| about.modified()).ok());
+        let content = self.content.bytes()?;
+        let modified = path.metadata().and_then(|about| about.modified()).ok();
         let is_newer =
             if self.modified.is_some() { modified >= self.modified } else { is_last_host };
         let is_arriving_medium = self.modified.is_some() && !is_last_host && !is_shared(path);

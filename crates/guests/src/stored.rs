@@ -89,7 +89,8 @@ impl Stored {
         name: &str,
         content: &T,
     ) -> Result<(), ClientError> {
-        let (key, value) = (self.key.clone(), TreeValue::Sz(encode(&host)));
+        let key = self.key.clone();
+        let value = TreeValue::Sz(encode(&host));
         self.put_if(
             Precondition::ValueEquals { key, name: HOST_VALUE.into(), value },
             name,
@@ -114,7 +115,9 @@ impl Stored {
     /// # Errors
     /// The outcome is not known, and the call may be repeated.
     pub fn replace(&self, former: &Record, new: &Record, host: &str) -> Result<bool, ClientError> {
-        let (value, key, name) = (self.value(RECORD_VALUE)?, self.key.clone(), RECORD_VALUE.into());
+        let value = self.value(RECORD_VALUE)?;
+        let key = self.key.clone();
+        let name = RECORD_VALUE.into();
         let present: Record = decode(&key, RECORD_VALUE, value.as_ref())?.unwrap_or_default();
         if present != *former {
             return Ok(present == *new);

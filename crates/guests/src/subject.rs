@@ -70,9 +70,11 @@ impl Subject {
 
     /// Its QEMU, if that has run here.
     pub(crate) fn qemu(&self) -> Option<i32> {
-        self.files
-            .qemu()
-            .filter(|_| self.files.receipt().is_none() && self.files.read(UNRESUMED).is_none())
+        if self.files.receipt().is_none() && self.files.read(UNRESUMED).is_none() {
+            self.files.qemu()
+        } else {
+            None
+        }
     }
 
     pub(crate) fn is_host(&self) -> Result<bool> {

@@ -32,8 +32,8 @@ async fn join(
 async fn serve(listener: TcpListener, acceptor: TlsAcceptor) -> Result<()> {
     let places = Arc::new(tokio::sync::Semaphore::new(WAITING_MAX));
     loop {
-        let (place, (stream, _)) =
-            (Arc::clone(&places).acquire_owned().await?, listener.accept().await?);
+        let place = Arc::clone(&places).acquire_owned().await?;
+        let (stream, _) = listener.accept().await?;
         let acceptor = acceptor.clone();
         tokio::spawn(async move {
             stream.set_nodelay(true)?;

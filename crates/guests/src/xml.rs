@@ -97,8 +97,8 @@ fn with_attribute(node: Element<'_>, name: &str, value: &str) -> Edit {
 
 /// libvirt then reads the backing chain from the images.
 fn with_image(disk: Element<'_>, new: &Image) -> Vec<Edit> {
-    let (mut edits, mut source) =
-        (vec![with_attribute(disk, "type", &new.kind)], new.source.clone());
+    let mut edits = vec![with_attribute(disk, "type", &new.kind)];
+    let mut source = new.source.clone();
     match child(disk, "driver") {
         Some(driver) => edits.push(with_attribute(driver, "type", &new.format)),
         None => source += &format!("<driver type='{}'/>", new.format),
@@ -218,10 +218,10 @@ impl<'a> Xml<'a> {
         images: &BTreeMap<String, Image>,
     ) -> String {
         let edits = self.disks().filter_map(|disk| {
-            let former = model
-                .disks()
-                .find(|&former| key(former) == key(disk))
-                .filter(|_| key(disk).is_some_and(|key| images.contains_key(&key)))?;
+            let former = model.disks().find(|&former| key(former) == key(disk))?;
+            if !key(disk).is_some_and(|key| images.contains_key(&key)) {
+                return None;
+            }
             Some(with_attribute(
                 child(disk, "driver")?,
                 "cache",

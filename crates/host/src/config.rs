@@ -35,7 +35,8 @@ pub fn read_config(path: &Path) -> io::Result<String> {
 pub fn load_config(path: &Path) -> io::Result<Config> {
     let named =
         |file: &Path, e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", file.display()));
-    let (text, beside) = (read_config(path).map_err(|e| named(path, e))?, joined_path(path));
+    let text = read_config(path).map_err(|e| named(path, e))?;
+    let beside = joined_path(path);
     let joined = match read_config(&beside) {
         Err(e) if e.kind() == ErrorKind::NotFound => String::new(),
         read => read.map_err(|e| named(&beside, e))?,

@@ -33,7 +33,8 @@ impl Shares {
     #[must_use]
     pub fn take(&self, party: &str, amount: usize) -> Option<Share> {
         let mut taken = lock(&self.taken);
-        let (own, all) = (taken.get(party).copied().unwrap_or(0), taken.values().sum::<usize>());
+        let own = taken.get(party).copied().unwrap_or(0);
+        let all = taken.values().sum::<usize>();
         if own + amount > self.each || all + amount > self.all {
             return None;
         }

@@ -41,7 +41,8 @@ pub fn read(service: &Service) -> Result<Access, ClientError> {
 /// # Errors
 /// As [`Service::ask`].
 pub fn read_public(service: &Service) -> Result<Access, ClientError> {
-    let (mut client, mut all) = (service.connect()?, Vec::new());
+    let mut client = service.connect()?;
+    let mut all = Vec::new();
     for key in [API_KEY, AUTHORITY_KEY, CERTIFICATE_KEY] {
         match client.request(&Request::TreeGet { key: key.into(), name: None }) {
             Ok(Reply::TreeKey(key)) => all.push(key),

@@ -170,7 +170,8 @@ impl Plan {
 /// What has to be done, in an order in which it can be: new groups, their properties, new resources after
 /// those that they depend on, their properties, deletions.
 fn steps(s: &ClusterStatus, wanted: &Declared, delete: bool) -> Result<Vec<Step>, Vec<Wrong>> {
-    let (mut steps, mut wrong) = (Vec::new(), Vec::new());
+    let mut steps = Vec::new();
+    let mut wrong = Vec::new();
     let groups: BTreeMap<&str, &Pairs> =
         s.groups.iter().map(|g| (g.name.as_str(), &g.policy)).collect();
     for (name, object) in
@@ -261,7 +262,10 @@ fn changed(
     is_secret: impl Fn(&str) -> Option<bool>,
     request: impl FnOnce(Pairs, Pairs) -> Request,
 ) -> Option<Step> {
-    let (mut set, mut expect, mut words, mut line) = (Pairs::new(), Pairs::new(), Vec::new(), 0);
+    let mut set = Pairs::new();
+    let mut expect = Pairs::new();
+    let mut words = Vec::new();
+    let mut line = 0;
     for (key, field) in &object.fields {
         let Some(is_secret) = is_secret(key) else { continue };
         let now = is.get(key).map_or("", String::as_str);
@@ -274,9 +278,10 @@ fn changed(
             expect.insert(key.clone(), now.to_owned());
         }
         // These words end up in the logs of Ansible and of pipelines.
-        words.push(match is_secret {
-            true => format!("~ {what}: {key} = {}", secrets::HIDDEN),
-            false => format!("~ {what}: {key} = '{}' (now '{now}')", field.value),
+        words.push(if is_secret {
+            format!("~ {what}: {key} = {}", secrets::HIDDEN)
+        } else {
+            format!("~ {what}: {key} = '{}' (now '{now}')", field.value)
         });
         line = if line == 0 { field.line } else { line };
     }

@@ -121,7 +121,8 @@ fn parse_strictly(text: &str) -> Result<Declared, Vec<Wrong>> {
             };
             let mut object = Object { line: at, fields: BTreeMap::new() };
             for (key, value) in fields {
-                let (key, line) = (key.get_ref().to_string(), line(key.span().start));
+                let line = line(key.span().start);
+                let key = key.get_ref().to_string();
                 match text_of(&key, value.get_ref()) {
                     Ok(value) => drop(object.fields.insert(key, Field { value, line })),
                     // That there is no such property matters more than its value.

@@ -73,7 +73,8 @@ pub fn without_network(s: &ClusterStatus, network: &str) -> Vec<(Severity, Strin
     let bound =
         s.resources.iter().filter(|r| r.properties.get("network").is_some_and(|n| n == network));
     for r in bound {
-        let (name, group) = (clean(&r.name), clean(&r.group));
+        let name = clean(&r.name);
+        let group = clean(&r.group);
         lines.push((
             Severity::Warning,
             format!("Clients would not reach '{name}' of group '{group}', wherever it runs."),

@@ -171,9 +171,10 @@ fn drain_progress(node: &str, groups: &[GroupStatus]) -> Progress {
         }
     }
     // It is to go, and cannot be ended.
-    match running_on(node, groups).any(|g| g.state == GroupState::Failed && g.moving_to.is_some()) {
-        true => Progress::Failed(state, String::new()),
-        false => Progress::Under(state),
+    if running_on(node, groups).any(|g| g.state == GroupState::Failed && g.moving_to.is_some()) {
+        Progress::Failed(state, String::new())
+    } else {
+        Progress::Under(state)
     }
 }
 

@@ -12,8 +12,12 @@ pub fn progress(g: &GroupStatus) -> Option<String> {
     let guest = g.guest.as_ref()?;
     let mut text = format!("{} % of its memory is copied", guest.progress?);
     let Pace { round, throttle } = guest.pace.unwrap_or_default();
-    text.extend((round > 1).then(|| format!(" in round {round}")));
-    text.extend((throttle > 0).then(|| format!(", and it is slowed down by {throttle} %")));
+    if round > 1 {
+        text.push_str(&format!(" in round {round}"));
+    }
+    if throttle > 0 {
+        text.push_str(&format!(", and it is slowed down by {throttle} %"));
+    }
     Some(text)
 }
 

@@ -226,7 +226,9 @@ impl<'a> Incident<'a> {
     /// Each group's microseconds without service, and whether it was online after them.
     #[must_use]
     pub fn outages(&self) -> BTreeMap<&'a str, (u64, bool)> {
-        let (began_us, prepared, mut ends) = (self.began_us(), self.preparations(), self.ends());
+        let began_us = self.began_us();
+        let prepared = self.preparations();
+        let mut ends = self.ends();
         for (group, (us, _)) in &mut ends {
             *us = us.saturating_sub(began_us + prepared.get(group).unwrap_or(&0));
         }
@@ -236,7 +238,8 @@ impl<'a> Incident<'a> {
     /// For how many microseconds each group went on serving after its move had begun. Both times are
     /// by the owner's clock.
     fn preparations(&self) -> BTreeMap<&str, u64> {
-        let (mut moves, mut all) = (BTreeMap::new(), BTreeMap::new());
+        let mut moves = BTreeMap::new();
+        let mut all = BTreeMap::new();
         for e in &self.events {
             let Some(group) = e.about.group.as_deref() else { continue };
             match &e.event.kind {

@@ -175,25 +175,25 @@ pub(crate) fn outage(g: &GroupStatus) -> Option<Problem> {
 
 fn unready(group: &str, node: &str, cost: &PromotionCost) -> Problem {
     let what = format!("the standby of group '{group}' on {node} is not ready: {}", cost.what);
-    match cost.bars_move {
-        true => {
-            let advice = "a failover still goes there; a switchover waits, or needs '--force'";
-            Code::StandbyUnready.warning(&[group, node], what, advice)
-        }
-        false => Code::StandbyUnready.note(&[group, node], what, "a third node avoids that"),
+    if cost.bars_move {
+        let advice = "a failover still goes there; a switchover waits, or needs '--force'";
+        Code::StandbyUnready.warning(&[group, node], what, advice)
+    } else {
+        Code::StandbyUnready.note(&[group, node], what, "a third node avoids that")
     }
 }
 
 /// What is wrong with a group of which some instance serves.
 pub(crate) fn problems(g: &GroupStatus) -> Vec<Problem> {
-    let (name, mut all) = (&g.name, Vec::new());
+    let name = &g.name;
+    let mut all = Vec::new();
     if outage(g).is_some() {
         return all;
     }
     let advice = || format!("'wolfpack why group {name}' has the details");
     for i in g.instances.iter().filter(|i| i.expected) {
-        let (colon, lag) =
-            (if i.why.is_empty() { "" } else { ": " }, i.replica.map_or(0, |r| r.lag_bytes));
+        let colon = if i.why.is_empty() { "" } else { ": " };
+        let lag = i.replica.map_or(0, |r| r.lag_bytes);
         let (code, what) = match i.state {
             GroupState::Online if let Some(cost) = &i.promotion_cost => {
                 all.push(unready(name, &i.node, cost));

@@ -139,9 +139,10 @@ fn degraded(m: &MirrorStatus, now_us: u64) -> Problem {
         );
     };
     let node = &last.node;
-    let state = match m.copies.iter().all(|c| c.good) {
-        true => "is available".to_owned(),
-        false => format!("is good since {}", at(m.since_s, now_us)),
+    let state = if m.copies.iter().all(|c| c.good) {
+        "is available".to_owned()
+    } else {
+        format!("is good since {}", at(m.since_s, now_us))
     };
     let hurts = m
         .group

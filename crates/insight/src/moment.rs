@@ -45,7 +45,9 @@ fn micros_of_day(text: &str) -> Option<u64> {
         None => Some(None),
         Some(part) => part.parse().ok().filter(|&n| n <= most).map(Some),
     };
-    let (hour, minute, second) = (next(23)??, next(59)??, next(59)?.unwrap_or(0));
+    let hour = next(23)??;
+    let minute = next(59)??;
+    let second = next(59)?.unwrap_or(0);
     if parts.next().is_some() || fraction.len() > 6 || !fraction.bytes().all(|b| b.is_ascii_digit())
     {
         return None;
@@ -57,7 +59,9 @@ fn micros_of_day(text: &str) -> Option<u64> {
 /// Days since 1970 of a date as `2026-11-20`.
 fn days(text: &str) -> Option<u64> {
     let mut parts = text.splitn(3, '-').map(|part| part.parse::<u64>().ok());
-    let (year, month, day) = (parts.next()??, parts.next()??, parts.next()??);
+    let year = parts.next()??;
+    let month = parts.next()??;
+    let day = parts.next()??;
     // Within a few years' days of the answer there is exactly one with this date, if it exists.
     let year = Some(year).filter(|y| (1970..10_000).contains(y))?;
     let first = (year - 1970) * 365;

@@ -127,7 +127,7 @@ impl Overview {
     #[must_use]
     pub fn of(s: &ClusterStatus, since: &BTreeMap<String, u64>, now_us: u64) -> Self {
         let problems = folded(problems(s)).into_iter().map(|p| {
-            let lost = p.node().filter(|_| p.code == Code::NodeDown);
+            let lost = if p.code == Code::NodeDown { p.node() } else { None };
             let since_us = lost.and_then(|node| since.get(node)).copied().or(p.since_us);
             Problem { since_us, ..p }
         });

@@ -31,9 +31,12 @@ fn is_ordered(job: &Summary, p: &Problem) -> bool {
         let drill_has_failed = job.phase == Phase::Silent && job.failure.is_some();
         return p.severity < Severity::Error || p.code == Code::GroupDown && !drill_has_failed;
     }
-    let Some(node) = job.node.as_ref().filter(|_| p.severity < Severity::Error) else {
+    let Some(node) = job.node.as_ref() else {
         return false;
     };
+    if p.severity >= Severity::Error {
+        return false;
+    }
     match p.code {
         Code::NodePaused => p.node() == Some(node),
         Code::NodeDown | Code::NodeSilent => p.node() == job.absent(),
@@ -44,7 +47,8 @@ fn is_ordered(job: &Summary, p: &Problem) -> bool {
 
 /// The job has stopped a group, and does not get on.
 fn stalled(s: &ClusterStatus, job: &Summary) -> Option<Problem> {
-    let (Summary { number, title, .. }, why) = (job, job.stall.as_ref()?);
+    let Summary { number, title, .. } = job;
+    let why = job.stall.as_ref()?;
     let is_down = |g: &&GroupStatus| g.state == GroupState::Offline && job.groups.contains(&g.name);
     let group = &s.groups.iter().find(is_down)?.name;
     let what = format!("group '{group}' is down, and job {number} ({title}) is stalled: {why}");
@@ -58,8 +62,12 @@ fn running(job: &Summary) -> Problem {
         Some(node) => format!("node '{node}' is being updated by job {number}"),
         None => format!("job {number} ({title}) is under way"),
     };
-    what.extend((*step > 0).then(|| format!(", step {step} of {steps}")));
-    what.extend((!doing.is_empty()).then(|| format!(": {doing}")));
+    if *step > 0 {
+        what.push_str(&format!(", step {step} of {steps}"));
+    }
+    if !doing.is_empty() {
+        what.push_str(&format!(": {doing}"));
+    }
     let advice = "'wolfpack job show' follows it, and 'wolfpack job cancel' stops it";
     Problem {
         since_us: Some(job.began_us),
@@ -68,7 +76,8 @@ fn running(job: &Summary) -> Problem {
 }
 
 fn failed(job: &Summary) -> Problem {
-    let (Summary { number, title, .. }, why) = (job, job.failure.as_deref().unwrap_or_default());
+    let Summary { number, title, .. } = job;
+    let why = job.failure.as_deref().unwrap_or_default();
     let then = match job.drained() {
         Some(node) => format!("node '{node}' stays paused: repair it first, then resume it"),
         None => format!(

@@ -248,9 +248,10 @@ fn group(g: &GroupStatus, resources: &[ResourceStatus]) -> Option<Problem> {
                     && r.failures.is_some_and(|failures| failures.count > 1)
             };
             let what = pending(g, resources).or_else(usual)?;
-            Some(match g.failed.is_some() || resources.iter().any(is_retried) {
-                true => Code::GroupDown.error(&[name], what, why),
-                false => Code::GroupDown.warning(&[name], what, why),
+            Some(if g.failed.is_some() || resources.iter().any(is_retried) {
+                Code::GroupDown.error(&[name], what, why)
+            } else {
+                Code::GroupDown.warning(&[name], what, why)
             })
         }
         _ if g.wanted == Wanted::Offline || g.as_wanted => None,
@@ -275,9 +276,10 @@ fn group(g: &GroupStatus, resources: &[ResourceStatus]) -> Option<Problem> {
             };
             let what =
                 format!("group '{name}' on {on} should be online, but is {}{reasons}", g.state);
-            Some(match failed().is_empty() {
-                true => Code::GroupDown.error(&[name], what, why),
-                false => failure(g, resources, &what, &why),
+            Some(if failed().is_empty() {
+                Code::GroupDown.error(&[name], what, why)
+            } else {
+                failure(g, resources, &what, &why)
             })
         }
         GroupState::Online => None,
@@ -309,7 +311,8 @@ fn pending(g: &GroupStatus, resources: &[ResourceStatus]) -> Option<String> {
 
 /// A group that a lost node would take along.
 fn unproven(g: &GroupStatus, all: &[ResourceStatus]) -> Option<Problem> {
-    let (resource, owner) = (g.unproven.as_ref()?, g.owner.as_deref()?);
+    let resource = g.unproven.as_ref()?;
+    let owner = g.owner.as_deref()?;
     let what = format!(
         "if node '{owner}' were lost, group '{}' would wait until it returns: the work \
          of '{resource}' may outlive the lease, and nothing would prove that it has stopped",
@@ -346,10 +349,11 @@ fn said(r: &ResourceStatus) -> String {
 /// A failed resource that its group does not tell of already.
 fn resource(r: &ResourceStatus, groups: &[GroupStatus]) -> Option<Problem> {
     let told = || groups.iter().any(|g| g.name == r.group && g.state != GroupState::Pending);
-    (r.state == ResourceState::Failed && !told()).then(|| {
-        let advice = format!("'wolfpack why resource {}' has the details", r.name);
-        Code::ResourceFailed.error(&[&r.group, &r.name], said(r), advice)
-    })
+    if r.state != ResourceState::Failed || told() {
+        return None;
+    }
+    let advice = format!("'wolfpack why resource {}' has the details", r.name);
+    Some(Code::ResourceFailed.error(&[&r.group, &r.name], said(r), advice))
 }
 
 /// What is wrong with a resource that is online.
@@ -404,7 +408,8 @@ fn unstable(r: &ResourceStatus) -> Option<Problem> {
     let failures =
         r.failures.filter(|f| f.count >= UNSTABLE && r.state == ResourceState::Online)?;
     r.since_ms.filter(|&ms| ms < millis(failures.probation()))?;
-    let (name, span) = (&r.name, clock::span(failures.within_ms.saturating_mul(1000)));
+    let name = &r.name;
+    let span = clock::span(failures.within_ms.saturating_mul(1000));
     let what = format!("resource '{name}' keeps failing: {} times within {span}", failures.count);
     let advice =
         format!("see 'wolfpack why group {}' and 'wolfpack resource output {name}'", r.group);
@@ -435,13 +440,14 @@ fn witness(s: &ClusterStatus) -> Option<Problem> {
             advice,
         ));
     }
-    s.quorum.witness_slow.then(|| {
-        let what = format!(
-            "the witness {place} answers too late: if a node fails, the groups of the others are \
+    if !s.quorum.witness_slow {
+        return None;
+    }
+    let what = format!(
+        "the witness {place} answers too late: if a node fails, the groups of the others are \
              held or restarted"
-        );
-        Code::WitnessSlow.warning(&[], what, "'wolfpack quorum explain' shows the times")
-    })
+    );
+    Some(Code::WitnessSlow.warning(&[], what, "'wolfpack quorum explain' shows the times"))
 }
 
 fn nodes(s: &ClusterStatus) -> Vec<Problem> {
@@ -500,7 +506,8 @@ fn nodes(s: &ClusterStatus) -> Vec<Problem> {
             let advice = "the nodes stay together while another network works; check cables, switch and firewalls; \
                  'wolfpack network list' shows where";
             // The same for the node at the other end.
-            let (one, other) = (name.min(&s.node), name.max(&s.node));
+            let one = name.min(&s.node);
+            let other = name.max(&s.node);
             out.push(
                 Code::PathBroken
                     .warning(&[&path.network, one, other], what, advice)
@@ -513,7 +520,8 @@ fn nodes(s: &ClusterStatus) -> Vec<Problem> {
 
 /// A node that gets groups only if no other node can take them.
 pub(crate) fn avoided(n: &NodeStatus) -> Option<Problem> {
-    let (name, left) = (&n.name, clock::span(n.avoided_ms?.saturating_mul(1000)));
+    let name = &n.name;
+    let left = clock::span(n.avoided_ms?.saturating_mul(1000));
     let what = format!(
         "node '{name}' was lost 3 times within an hour, and is avoided for another {left}: no \
          group fails back to it, and a failover prefers other nodes"
@@ -526,7 +534,8 @@ pub(crate) fn avoided(n: &NodeStatus) -> Option<Problem> {
 }
 
 fn joining(j: &JoiningNode) -> Problem {
-    let (name, span) = (&j.node, clock::span(j.since_ms.saturating_mul(1000)));
+    let name = &j.node;
+    let span = clock::span(j.since_ms.saturating_mul(1000));
     let what = format!(
         "node '{name}' has been joining for {span} and cannot take over: it waits for {}",
         j.waiting_for
@@ -540,7 +549,8 @@ fn joining(j: &JoiningNode) -> Problem {
 fn updates(s: &ClusterStatus) -> Vec<Problem> {
     let waits = s.stuck.iter().map(|stuck| {
         let seconds = stuck.since_ms / 1000;
-        let (node, seq) = (&stuck.node, stuck.seq);
+        let node = &stuck.node;
+        let seq = stuck.seq;
         let (whom, advice) = match stuck.waiting_for {
             WaitingFor::Log => {
                 (format!("node '{node}' to write it"), "check whether its disk is slow or full")

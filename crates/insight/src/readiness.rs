@@ -43,18 +43,19 @@ pub(crate) fn found(s: &ClusterStatus) -> Vec<Problem> {
 pub fn owners(s: &ClusterStatus) -> impl Iterator<Item = Problem> {
     s.misplaced.iter().map(|Misplaced { group, has_possible_owner, barred }| {
         let why = Vec::from_iter(barred.iter().map(|(node, why)| format!("{node}: {why}"))).join("; ");
-        match has_possible_owner {
-            true => Code::GroupMisplaced.warning(
+        if *has_possible_owner {
+            Code::GroupMisplaced.warning(
                 &[group],
                 format!("group '{group}' is on a node that is not a possible owner ({why})"),
                 format!("run 'wolfpack group move {group}'; otherwise it moves at its next start"),
-            ),
-            false => Code::NoPossibleOwner.warning(
+            )
+        } else {
+            Code::NoPossibleOwner.warning(
                 &[group],
                 format!("group '{group}' has no possible owner ({why})"),
                 "what runs goes on, but the group cannot start or move; give its resources a common \
                  node with 'wolfpack resource set NAME --possible-owners NODES'",
-            ),
+            )
         }
     })
 }
@@ -84,7 +85,9 @@ fn exposed(s: &ClusterStatus) -> Vec<Problem> {
 fn indispensable(s: &ClusterStatus) -> Option<Problem> {
     let q = &s.quorum;
     let nodes = s.nodes.iter().filter(|n| n.state != NodeState::Evicted).count();
-    if let Some(node) = q.witness_on.as_ref().filter(|_| nodes > 1) {
+    if let Some(node) = q.witness_on.as_ref()
+        && nodes > 1
+    {
         let what = format!(
             "the witness is on the machine of node '{node}', whose loss would take both votes and stop all groups"
         );
@@ -200,9 +203,10 @@ fn lack(lack: &Lack) -> Problem {
         Lacking::Network { network, fault, runs } => {
             let advice = "check cable, switch port and gateway; a group keeps running meanwhile, and moves when \
                           the network works on another possible owner ('wolfpack network list')";
-            match *runs && fault.is_certain() {
-                true => Code::LacksNetwork.error(&[group, node, network], what, advice),
-                false => Code::LacksNetwork.warning(&[group, node, network], what, advice),
+            if *runs && fault.is_certain() {
+                Code::LacksNetwork.error(&[group, node, network], what, advice)
+            } else {
+                Code::LacksNetwork.warning(&[group, node, network], what, advice)
             }
         }
     };
@@ -218,9 +222,10 @@ fn witness(s: &ClusterStatus) -> Vec<Problem> {
         .filter(|n| !q.without_witness.contains(n) && *n != "(witness)")
         .map(|n| format!("'{n}'"))
         .collect();
-    let then = match needed.is_empty() {
-        true => String::new(),
-        false => format!(": if {} fails, everything stops", needed.join(" or ")),
+    let then = if needed.is_empty() {
+        String::new()
+    } else {
+        format!(": if {} fails, everything stops", needed.join(" or "))
     };
     let one = |node: &String| {
         let what = format!("node '{node}' cannot reach the witness{then}");

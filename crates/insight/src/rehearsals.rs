@@ -137,7 +137,8 @@ pub fn before_move(
     group: &str,
     to: Option<&str>,
 ) -> Result<Vec<String>, ClientError> {
-    let (mut s, began) = (service.summary()?, Instant::now());
+    let mut s = service.summary()?;
+    let began = Instant::now();
     let mut is_pending = of(&s, group).next().is_some();
     let has_files = s.files.iter().any(|list| list.group == group);
     if (has_files || is_pending && s.unrehearsed.is_empty()) && s.stalled.is_empty() {

@@ -12,7 +12,8 @@ pub fn serves_none(r: &ResourceStatus) -> bool {
 }
 
 pub(crate) fn problems(r: &ResourceStatus) -> Vec<Problem> {
-    let (name, with) = (&r.name, |state| r.servers.iter().filter(move |s| s.state == state));
+    let name = &r.name;
+    let with = |state| r.servers.iter().filter(move |s| s.state == state);
     let down = with(ServerState::Down).map(|s| {
         let what = format!("server {} of '{name}' is down: {}", s.address, s.why);
         let advice = format!("repair it, or add it to the property 'drain' of '{name}'");

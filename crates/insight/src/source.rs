@@ -29,7 +29,8 @@ pub fn story(service: &Service) -> Result<Story, ClientError> {
 pub fn status_since(
     service: &Service,
 ) -> Result<(ClusterStatus, BTreeMap<String, u64>), ClientError> {
-    let (status, client) = (service.summary()?, service.connect()?);
+    let status = service.summary()?;
+    let client = service.connect()?;
     let filter = EventFilter { kinds: vec!["node-state".into()], ..EventFilter::default() };
     let query = EventQuery { filter, last: Some(NODE_EVENTS), ..EventQuery::default() };
     let mut since = BTreeMap::new();
@@ -38,9 +39,10 @@ pub fn status_since(
         let EventKind::NodeState { node, state, .. } = event.event.kind else { continue };
         let Some(node) = status.nodes.iter().find(|n| n.id == node.get()) else { continue };
         // This node may not have seen the last change.
-        match node.state == state && node.unknown.is_none() {
-            true => since.insert(node.name.clone(), event.wall_us),
-            false => since.remove(&node.name),
+        if node.state == state && node.unknown.is_none() {
+            since.insert(node.name.clone(), event.wall_us);
+        } else {
+            since.remove(&node.name);
         };
     }
     Ok((status, since))

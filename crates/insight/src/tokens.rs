@@ -98,7 +98,8 @@ pub fn create(
         refusal(ErrorKind::Internal, format!("the system gives no random numbers: {e}"), "")
     })?;
     let secret = format!("{TOKEN_PREFIX}{}", Bytes(random));
-    let (hash, made_s) = (Sha256::digest(&secret).to_vec(), now_s());
+    let hash = Sha256::digest(&secret).to_vec();
+    let made_s = now_s();
     let token = Token {
         name: name.into(),
         right,

@@ -162,7 +162,8 @@ impl<'a> Scene<'a> {
     /// The steps to an event that a person wants to hear, and its beginning in any case.
     fn steps(&self, what: impl Into<String>, id: EventId) -> Part {
         let chain = self.story.chain(id);
-        let (links, torn) = (chain.links, chain.missing.is_some());
+        let links = chain.links;
+        let torn = chain.missing.is_some();
         let last = links.len().saturating_sub(1);
         let told = |&(i, e): &(usize, &StampedEvent)| (i == 0 && !torn) || i == last || matters(e);
         let steps = links.into_iter().enumerate().filter(told).map(|(_, e)| e.clone()).collect();
@@ -202,7 +203,9 @@ impl<'a> Scene<'a> {
                 && e.event.severity > Severity::Info
                 && owner.is_none_or(|o| e.wall_us >= o.wall_us)
         });
-        if let Some(e) = failure.filter(|_| !well) {
+        if let Some(e) = failure
+            && !well
+        {
             answer.parts.push(self.steps("What failed:", e.id));
         }
         let part =
@@ -259,8 +262,8 @@ impl<'a> Scene<'a> {
         let resource = self.status.and_then(|s| s.resources.iter().find(|r| r.name == name));
         let set = |key: &str| resource.and_then(|r| r.policy.get(key)?.parse::<u64>().ok());
         let default = Policy::default();
-        let (period_ms, threshold) =
-            (u64::from(default.restart_period_ms), u64::from(default.restart_threshold));
+        let period_ms = u64::from(default.restart_period_ms);
+        let threshold = u64::from(default.restart_threshold);
         let period_ms = set("restart_period_ms").unwrap_or(period_ms);
         let period_us = period_ms.saturating_mul(1000);
         let threshold = set("restart_threshold").unwrap_or(threshold);
@@ -410,7 +413,9 @@ fn group_notes(g: &GroupStatus, s: &ClusterStatus, now_us: u64) -> Vec<String> {
         let place = crate::instances::place(needed).unwrap_or_default();
         notes.push(format!("It needs group '{}' on its node, which is on {place}.", needed.name));
     }
-    if let Some(owner) = g.owner.as_ref().filter(|_| !g.decision.because.is_empty()) {
+    if let Some(owner) = g.owner.as_ref()
+        && !g.decision.because.is_empty()
+    {
         notes.push(format!("Node {owner} was chosen because {}.", g.decision.because));
         let rejected = g.decision.rejected.iter();
         notes.extend(rejected.map(|(node, why)| format!("  Not {node}: {why}.")));

@@ -80,11 +80,10 @@ impl Goal {
             Self::Good { group, node } => {
                 let mut all =
                     s.groups.iter().filter(|g| g.name == *group).flat_map(|g| &g.instances);
-                match all.any(|i| i.node == *node && i.replica.is_some_and(|r| r.good)) {
-                    true => Ok(()),
-                    false => {
-                        Err(Delay::Failed(format!("the copy on node {node} is no longer good")))
-                    }
+                if all.any(|i| i.node == *node && i.replica.is_some_and(|r| r.good)) {
+                    Ok(())
+                } else {
+                    Err(Delay::Failed(format!("the copy on node {node} is no longer good")))
                 }
             }
             Self::Drained(node) => {

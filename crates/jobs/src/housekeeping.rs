@@ -42,7 +42,9 @@ impl Housekeeping {
         // A node with another socket, as in a lab, has another configuration too.
         let config = wolfpack_host::load_config(CONFIG.as_ref()).ok();
         let config = config.filter(|config| logs.starts_with(&config.run_dir));
-        if let Some(config) = config.filter(|_| status.quorum.has_quorum) {
+        if let Some(config) = config
+            && status.quorum.has_quorum
+        {
             let ids = Vec::from_iter(status.resources.iter().map(|r| r.id.as_str()));
             remove_checkpoints(&config.state_dir.join("checkpoints"), &ids);
         }

@@ -162,7 +162,9 @@ impl Inspection<'_> {
                 users.extend(usage.users);
                 groups.extend(usage.groups);
             }
-            if let Some(file) = usage.flagged.filter(|_| is_copied) {
+            if let Some(file) = usage.flagged
+                && is_copied
+            {
                 self.add(
                     "warning flags",
                     format!("{} has a flag of chattr, which is not copied", file.display()),

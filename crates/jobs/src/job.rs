@@ -268,12 +268,11 @@ impl Job {
         for (title, number) in steps.iter().filter_map(Step::title).zip(1..) {
             self.say(&format!("{number:>4}. {title}"));
         }
-        match self.asked.plan_only {
-            true => self.say("Nothing was changed."),
-            false => {
-                self.summary = Some(summary::of_plan(self, &steps));
-                self.steps.extend(steps);
-            }
+        if self.asked.plan_only {
+            self.say("Nothing was changed.");
+        } else {
+            self.summary = Some(summary::of_plan(self, &steps));
+            self.steps.extend(steps);
         }
     }
 

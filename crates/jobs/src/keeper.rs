@@ -45,7 +45,8 @@ impl<'a> Keeper<'a> {
         if service.read::<Instruction>(&self.key, &instruction_value(self.id))?.is_none() {
             return Ok(Ok(()));
         }
-        let (node, Replicated { servers, resource, .. }) = (self.node, &self.database);
+        let node = self.node;
+        let Replicated { servers, resource, .. } = &self.database;
         if let Some(why) = self.answers(service)?.restart_refusal {
             return Ok(Err(Delay::Failed(format!(
                 "the server on node {node} would not start again: {why}"
@@ -96,7 +97,9 @@ pub fn refused_settings(
     service: &Service,
     resource: &ResourceStatus,
 ) -> Result<Option<String>, ClientError> {
-    let (s, group, began) = (service.summary()?, resource.group.as_str(), Instant::now());
+    let s = service.summary()?;
+    let group = resource.group.as_str();
+    let began = Instant::now();
     for keeper in running(&s, group).filter(|keeper| keeper.database.resource.id == resource.id) {
         let wanted =
             Options::read(&keeper.database.resource.properties).unwrap_or_default().settings;
@@ -105,7 +108,9 @@ pub fn refused_settings(
             std::thread::sleep(PACE);
             answers = keeper.answers(service)?;
         }
-        if let Some(why) = answers.settings_refusal.filter(|_| answers.tested_settings == wanted) {
+        if let Some(why) = answers.settings_refusal
+            && answers.tested_settings == wanted
+        {
             return Ok(Some(format!(
                 "the server on node {} refuses these settings: {why}",
                 keeper.node

@@ -180,7 +180,10 @@ impl List {
     }
 
     fn lend(&mut self, path: &Path, entry: Entry, dpkg: u32) -> io::Result<()> {
-        let Some(place) = entry.place(path)?.filter(|_| !entry.is_lent()) else { return Ok(()) };
+        let Some(place) = entry.place(path)? else { return Ok(()) };
+        if entry.is_lent() {
+            return Ok(());
+        }
         let entry = Entry { lent_to: Some(dpkg), ..entry };
         // Files that somebody has left there stay, so that they are reported.
         if place.prune()? { self.show(path, entry, &place) } else { self.record(path, Some(entry)) }
@@ -295,7 +298,9 @@ pub fn keep_aside() -> ! {
     loop {
         let trouble =
             for_all(|list, path, entry| list.sweep(path, entry, None)).err().map(|e| e.to_string());
-        if let Some(why) = trouble.as_ref().filter(|_| trouble != said) {
+        if let Some(why) = trouble.as_ref()
+            && trouble != said
+        {
             eprintln!("a role's directory cannot be set aside: {why}");
         }
         said = trouble;

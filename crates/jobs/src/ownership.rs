@@ -85,7 +85,8 @@ struct Groups {
 
 /// The files of a role have the name that its group had at first.
 fn look(service: &Service) -> Result<Groups, ClientError> {
-    let (roles, s) = (stored::roles(service).unwrap_or_default(), service.summary()?);
+    let roles = stored::roles(service).unwrap_or_default();
+    let s = service.summary()?;
     let first_names = roles.iter().filter_map(|role| Some((&role.name, role.group(&s)?)));
     let mut groups = Groups::default();
     for (name, g) in first_names.chain(s.groups.iter().map(|g| (&g.name, g))) {
@@ -106,7 +107,8 @@ fn look(service: &Service) -> Result<Groups, ClientError> {
 /// # Errors
 /// The socket cannot be made.
 pub fn serve(socket: &Path) -> io::Result<()> {
-    let (path, service) = (socket.with_file_name(SOCKET), Service::new(socket, PATIENCE));
+    let path = socket.with_file_name(SOCKET);
+    let service = Service::new(socket, PATIENCE);
     // That of the last run, if there is one.
     let _ = fs::remove_file(&path);
     let listener = UnixListener::bind(&path)?;
@@ -121,7 +123,8 @@ pub fn serve(socket: &Path) -> io::Result<()> {
         let (groups, _) = last.get_or_insert_with(|| {
             (Arc::new(look(&service).map_err(|e| e.to_string())), Instant::now())
         });
-        let (groups, run_dir) = (Arc::clone(groups), socket.with_file_name(""));
+        let groups = Arc::clone(groups);
+        let run_dir = socket.with_file_name("");
         let _ = thread::Builder::new().spawn(move || {
             let _share = share;
             answer(&client, peer, &groups, &run_dir)

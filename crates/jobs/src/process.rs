@@ -164,7 +164,8 @@ impl Process {
     /// Its output, once it has ended well.
     pub(crate) fn outcome(&mut self, may_be_killed: bool) -> Result<String, Trouble> {
         // In this order, because it may end between any two.
-        let (locked, status) = (self.is_locked(), self.number("status"));
+        let locked = self.is_locked();
+        let status = self.number("status");
         let output = self.output().map_err(|e| format!("{}: {e}", self.log().display()))?;
         self.to_kill = may_be_killed && locked && status.is_none();
         let lines = output.split(['\n', '\r']).map(str::trim).filter(|line| !line.is_empty());
@@ -183,7 +184,8 @@ impl Process {
     }
 
     fn output(&self) -> io::Result<String> {
-        let (mut log, mut bytes) = (File::open(self.log())?, Vec::new());
+        let mut log = File::open(self.log())?;
+        let mut bytes = Vec::new();
         log.seek(SeekFrom::Start(log.metadata()?.len().saturating_sub(OUTPUT_BYTES_MAX)))?;
         log.take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes)?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())

@@ -78,9 +78,10 @@ impl<'a> Replicated<'a> {
 
     fn outage(&self) -> [Step; 2] {
         let [stop, stop_servers] = self.offline("stop the database; the outage begins");
-        match self.front.wanted == Wanted::Online {
-            true => [stop.undone_by(self.online("start the database again")), stop_servers],
-            false => [stop, stop_servers],
+        if self.front.wanted == Wanted::Online {
+            [stop.undone_by(self.online("start the database again")), stop_servers]
+        } else {
+            [stop, stop_servers]
         }
     }
 
@@ -138,7 +139,8 @@ fn start(group: &GroupStatus) -> Step {
 /// no server starts. They can take lower limits only after the primary.
 pub(crate) fn restart(s: &ClusterStatus, group: &str, job: &mut Job) -> Result<(), String> {
     let database = Replicated::find(s, group)?;
-    let (name, primary) = (&database.servers.name, database.running_primary()?);
+    let name = &database.servers.name;
+    let primary = database.running_primary()?;
     let standbys = database.nodes(|i, r| i.state == GroupState::Online && r.role == Role::Standby);
     let instruct = |node: &String, instruction, says| {
         let withdraw = Action::Withdraw { group: name.clone(), node: node.clone() };

@@ -221,9 +221,10 @@ impl Instance {
     }
 
     fn preparation(&self, node: &str) -> Step {
-        let says = match self.units.is_empty() {
-            true => "write the role's files".into(),
-            false => format!("let only the cluster start {}", self.units.join(", ")),
+        let says = if self.units.is_empty() {
+            "write the role's files".into()
+        } else {
+            format!("let only the cluster start {}", self.units.join(", "))
         };
         Step::run(node, says, Script::Prepare)
     }

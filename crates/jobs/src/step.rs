@@ -275,9 +275,10 @@ impl Attempt {
             self.process.start(command, &BTreeMap::new())?;
         }
         self.process.outcome(false)?;
-        Err(match self.began.elapsed() < update::reboot_timeout(job) {
-            true => Trouble::NotYet(command.into()),
-            false => format!("'{command}' has had no effect").into(),
+        Err(if self.began.elapsed() < update::reboot_timeout(job) {
+            Trouble::NotYet(command.into())
+        } else {
+            format!("'{command}' has had no effect").into()
         })
     }
 
@@ -362,8 +363,8 @@ pub(crate) fn role_of(job: &Job) -> Result<&Instance, String> {
 }
 
 fn configure(service: &Service, s: &ClusterStatus, requests: &[Request]) -> Result<(), Trouble> {
-    let (mut present, mut open) =
-        (BTreeSet::from_iter(s.resources.iter().map(|r| &r.name)), Vec::new());
+    let mut present = BTreeSet::from_iter(s.resources.iter().map(|r| &r.name));
+    let mut open = Vec::new();
     let has_group = |name: &String| s.groups.iter().any(|group| group.name == *name);
     for request in requests {
         let is_open = match request {
@@ -374,7 +375,9 @@ fn configure(service: &Service, s: &ClusterStatus, requests: &[Request]) -> Resu
             Request::ResourceDelete { resource, .. } => present.remove(resource),
             _ => true,
         };
-        open.extend(is_open.then(|| request.clone()));
+        if is_open {
+            open.push(request.clone());
+        }
     }
     if open.is_empty() { Ok(()) } else { ask(service, &role::together(open, false)) }
 }

@@ -152,7 +152,9 @@ impl Record {
         let mut ops = vec![set(key.clone(), PROGRESS_VALUE, &"")];
         let summary = summary::public(&self.job, self.number, clock::now_us());
         ops.extend(summary.iter().map(|summary| set(key.clone(), SUMMARY_VALUE, summary)));
-        if let Some(summary) = summary.filter(|_| self.job.is_over()) {
+        if let Some(summary) = summary
+            && self.job.is_over()
+        {
             let is_withdrawn = jobs.cancelled == Some(self.number)
                 && summary.drained().is_none()
                 && !self.job.left_behind;

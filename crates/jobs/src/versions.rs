@@ -61,7 +61,9 @@ pub(crate) fn to_convert<'a>(
 
 pub(crate) fn compare(s: &ClusterStatus, roles: &[Instance], job: &mut Job) {
     let Order::NodeUpdate(order) = &job.asked.order else { return };
-    let (mut lines, mut failures, mut barred) = (Vec::new(), Vec::new(), Vec::new());
+    let mut lines = Vec::new();
+    let mut failures = Vec::new();
+    let mut barred = Vec::new();
     for role in roles {
         let Some((group, owner)) = role.group(s).and_then(|g| Some((&g.name, g.owner.as_ref()?)))
         else {
@@ -102,7 +104,9 @@ pub(crate) fn compare(s: &ClusterStatus, roles: &[Instance], job: &mut Job) {
         }));
         homes.retain(|group, home| !barred.contains(&(group, home)));
     }
-    if let Some(last) = job.steps.back_mut().filter(|_| !failures.is_empty()) {
+    if let Some(last) = job.steps.back_mut()
+        && !failures.is_empty()
+    {
         last.action = Action::Fail(format!(
             "the update has left unequal versions; see 'apt-mark showhold' and 'apt policy':\n{}",
             failures.join("\n")

@@ -47,7 +47,8 @@ struct Worker {
 
 /// Runs until the process is killed.
 pub fn run(socket: &Path) -> ! {
-    let (service, (wake, woken)) = (Service::new(socket, PATIENCE), sync_channel(1));
+    let service = Service::new(socket, PATIENCE);
+    let (wake, woken) = sync_channel(1);
     let watch = Request::TreeWatch { key: KEY.into(), recursive: true };
     // A full channel wakes the worker already.
     service.follow(watch, LOOK, move || wake.try_send(()).unwrap_or(()));
@@ -93,9 +94,12 @@ impl Worker {
             return schedule::order_due(&self.service).map(|()| LOOK);
         };
         let status = self.service.summary()?;
-        let Some(view) = status.view.as_ref().filter(|_| status.quorum.has_quorum) else {
+        let Some(view) = status.view.as_ref() else {
             return Ok(PACE.1);
         };
+        if !status.quorum.has_quorum {
+            return Ok(PACE.1);
+        }
         // Only now: until a node has joined, its database may show a step that is long over.
         let Some(mut record) = Record::read(&self.service, number)? else {
             // This job may pause the node that was resumed a moment ago.
@@ -110,8 +114,10 @@ impl Worker {
             return Ok(PACE.0);
         }
         let Some(step) = record.job.steps.front().cloned() else { return Ok(LOOK) };
-        let (node, at) = (node_of(&step, &record.job, view).clone(), (number, record.job.ended));
-        let (is_member, is_own) = (view.members.contains(&node), node == status.node);
+        let node = node_of(&step, &record.job, view).clone();
+        let at = (number, record.job.ended);
+        let is_member = view.members.contains(&node);
+        let is_own = node == status.node;
         let seen = (record.changed, is_member);
         let since = quiet.filter(|(was, _)| *was == seen).map_or_else(Instant::now, |(_, at)| at);
         self.quiet = Some((seen, since));

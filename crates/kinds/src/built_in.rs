@@ -107,7 +107,10 @@ pub fn announced_address(kind: &str, properties: &Given) -> Option<ip_address::A
 /// The disk that a resource holds, and for how long that may be silent while another node gets answers.
 #[must_use]
 pub fn held_disk<'a>(kind: &str, properties: &'a Given) -> Option<(&'a str, Duration)> {
-    let disk = properties.get("disk").filter(|_| kind == physical_disk::NAME)?;
+    let disk = properties.get("disk")?;
+    if kind != physical_disk::NAME {
+        return None;
+    }
     Some((disk, physical_disk::read(properties).ok()?.read_timeout))
 }
 

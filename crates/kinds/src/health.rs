@@ -125,7 +125,7 @@ fn is_port(text: &str) -> bool {
 }
 
 fn split_port(place: &str) -> (&str, Option<&str>) {
-    let parts = place.rsplit_once(':').filter(|_| !place.ends_with(']'));
+    let parts = if place.ends_with(']') { None } else { place.rsplit_once(':') };
     parts.map_or((place, None), |(host, port)| (host, Some(port)))
 }
 

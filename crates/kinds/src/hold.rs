@@ -37,8 +37,11 @@ pub fn obstacle(
     }
     let agent = kind.strip_prefix(AGENT_PREFIX).and_then(|rest| rest.split(':').nth(1));
     let known = agent.filter(|name| AGENTS.contains(name)).map(|_| Held::Yes);
-    let built_in =
-        kinds::held(kind, properties).filter(|_| schema.is_none_or(TypeSchema::is_built_in));
+    let built_in = if schema.is_none_or(TypeSchema::is_built_in) {
+        kinds::held(kind, properties)
+    } else {
+        None
+    };
     let by_type = built_in.or(known).unwrap_or(Held::IfSet);
     match (by_type, properties.get(PROPERTY).map(String::as_str)) {
         (Held::Never(why), _) => Some(why),

@@ -86,16 +86,19 @@ impl Secrets {
             arguments.iter().filter(|w| !w.starts_with("--reuid=") && !w.starts_with("--regid="))
         {
             // As in `-pPASSWORD`.
-            if let Some(value) =
-                word.get(2..).filter(|_| word.starts_with('-') && !word.starts_with("--"))
+            if let Some(value) = word.get(2..)
+                && word.starts_with('-')
+                && !word.starts_with("--")
             {
                 self.add(value);
             }
             // A token in Base64 may end with '='.
             let value = word.split_once('=').map_or(&**word, |(_, value)| value);
-            for part in [word, value].into_iter().filter(|_| !value.starts_with('/')) {
-                if !part.starts_with('/') && !part.starts_with("--") {
-                    self.add(part);
+            if !value.starts_with('/') {
+                for part in [word, value].into_iter() {
+                    if !part.starts_with('/') && !part.starts_with("--") {
+                        self.add(part);
+                    }
                 }
             }
         }
@@ -121,7 +124,8 @@ impl Secrets {
             places.extend(end.map(|end| 0..end.len()));
         }
         places.sort_by_key(|place| place.start);
-        let (mut clean, mut done) = (String::new(), 0);
+        let mut clean = String::new();
+        let mut done = 0;
         for place in places {
             if place.start >= done {
                 clean.extend([&text[done..place.start], HIDDEN]);

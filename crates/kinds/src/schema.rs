@@ -466,8 +466,16 @@ impl TypeSchema {
 
     fn stored(&self) -> Stored {
         let Self { name, doc, origin, properties, requires, policy, .. } = self.clone();
-        let (runs_processes, separate_monitor) = (self.runs_processes, self.separate_monitor);
-        Stored { name, doc, origin, properties, requires, policy, runs_processes, separate_monitor }
+        Stored {
+            name,
+            doc,
+            origin,
+            properties,
+            requires,
+            policy,
+            runs_processes: self.runs_processes,
+            separate_monitor: self.separate_monitor,
+        }
     }
 }
 

@@ -66,7 +66,8 @@ impl Sole {
     #[must_use]
     pub fn of(schema: &TypeSchema, properties: &BTreeMap<String, String>) -> Vec<Self> {
         let properties = outside::without(properties);
-        if let Some(sole) = kinds::sole(&schema.name, &properties).filter(|_| schema.is_built_in())
+        if let Some(sole) = kinds::sole(&schema.name, &properties)
+            && schema.is_built_in()
         {
             return sole;
         }

@@ -71,7 +71,8 @@ impl Hold {
     pub fn take(mirror: &str, go_on: &dyn Fn() -> Result<(), String>) -> Result<Self, HoldError> {
         let connection = say(&Ask::Hold { mirror: mirror.into() })?;
         connection.set_read_timeout(Some(LOOK))?;
-        let (mut reader, mut line) = (BufReader::new(&connection), Vec::new());
+        let mut reader = BufReader::new(&connection);
+        let mut line = Vec::new();
         while let Err(e) = reader.read_until(b'\n', &mut line) {
             if e.kind() != io::ErrorKind::WouldBlock {
                 return Err(e.into());

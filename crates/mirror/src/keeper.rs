@@ -206,7 +206,7 @@ impl Keeper {
 
     /// A choice lasts as long as the copy is the only good one.
     fn record(f: &Facts, good: Good) -> Step {
-        let choice = f.standing.choice.filter(|_| good == f.standing.good);
+        let choice = if good == f.standing.good { f.standing.choice } else { None };
         Step::Record(f.standing.then(good, choice, f.wall_s))
     }
 
@@ -356,7 +356,10 @@ impl Keeper {
 
     /// M1, M5.
     fn promote(&self, now: Instant, f: &Facts, device: &Device) -> Option<Step> {
-        let since = self.waiting_since.filter(|_| f.want == Want::Waiting)?;
+        let since = self.waiting_since?;
+        if f.want != Want::Waiting {
+            return None;
+        }
         let good = f.standing.good;
         if good == Good::New {
             return None;

@@ -88,7 +88,8 @@ struct Agent {
 pub(crate) fn run(socket: &Path, state: Option<&Path>) -> ! {
     let own = state.map(own_file::read).unwrap_or_default();
     let mut agent = Agent::new(Service::new(socket, PATIENCE), own);
-    let (mut said, mut kept) = (None, agent.own.last);
+    let mut said = None;
+    let mut kept = agent.own.last;
     loop {
         let began = boottime();
         if agent.stored.unreadable.is_none() {
@@ -96,12 +97,16 @@ pub(crate) fn run(socket: &Path, state: Option<&Path>) -> ! {
         }
         let newest = agent.own.last;
         let trouble = agent.round().err().map(|e| e.to_string());
-        if let Some(why) = trouble.as_ref().filter(|_| trouble != said) {
+        if let Some(why) = trouble.as_ref()
+            && trouble != said
+        {
             eprintln!("{why}; it is tried again");
         }
         said = trouble;
         // One round late, when the message is under way: the disk may hang.
-        if let Some(file) = state.filter(|_| kept != newest) {
+        if let Some(file) = state
+            && kept != newest
+        {
             own_file::write(file, &agent.own);
             kept = newest;
         }
@@ -192,7 +197,8 @@ impl Agent {
 
     fn compose(&mut self) -> Result<(), ClientError> {
         self.stored.unreadable.clone().map_or(Ok(()), Err)?;
-        let (status, now) = (&self.status, (boottime(), clock::now_us()));
+        let status = &self.status;
+        let now = (boottime(), clock::now_us());
         let mut ledger = self.stored.ledger.clone().unwrap_or_default();
         if !self.place.has_job(&ledger.composer) {
             self.problems = Composer::default();
@@ -206,7 +212,7 @@ impl Agent {
         }
         let deliveries = self.stored.receivers.iter().filter_map(|r| r.delivery.as_ref());
         let delivered =
-            deliveries.map(|d| d.delivered).min().filter(|_| self.stored.ledger.is_some());
+            if self.stored.ledger.is_some() { deliveries.map(|d| d.delivered).min() } else { None };
         if delivered.is_none() {
             // The first receiver gets the problems that are open, and no old incidents.
             ledger = Ledger { last: ledger.last, ..Ledger::default() };

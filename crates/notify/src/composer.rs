@@ -76,15 +76,16 @@ impl Composer {
                 && self.lasted(now, &before, &problem.id, true) >= time_to_open(problem)
             {
                 ledger.open(problem, wall_us);
-                let group = problem.group().filter(|_| SYMPTOMS.contains(&problem.code));
+                let group = if SYMPTOMS.contains(&problem.code) { problem.group() } else { None };
                 group
                     .and_then(|g| ledger.troubles.get_mut(g))
                     .into_iter()
                     .for_each(|t| t.told = Told::Lasting);
             }
-            match s.silences.iter().any(|silence| silence.covers(&problem.id, Severity::Info)) {
-                true => ledger.acknowledge(problem, wall_us),
-                false => ledger.unacknowledge(problem, wall_us),
+            if s.silences.iter().any(|silence| silence.covers(&problem.id, Severity::Info)) {
+                ledger.acknowledge(problem, wall_us);
+            } else {
+                ledger.unacknowledge(problem, wall_us);
             }
         }
         for (id, open) in ledger.problems.clone().into_iter().flatten() {
@@ -229,7 +230,10 @@ fn is_hidden(s: &ClusterStatus, problems: &[Problem], id: &str, open: &Open) -> 
 }
 
 fn end_of_job(s: &ClusterStatus, id: &str, about: &About) -> Option<String> {
-    let number = about.get("job").filter(|_| Code::of_id(id) == Some(Code::JobRunning))?;
+    let number = about.get("job")?;
+    if Code::of_id(id) != Some(Code::JobRunning) {
+        return None;
+    }
     let Some(job) = s.jobs.last.as_ref().filter(|job| job.number.to_string() == *number) else {
         return Some(format!("job {number} has ended"));
     };

@@ -53,7 +53,8 @@ impl Courier {
         let kept = wishes.waiting(ledger, delivery);
         let stored = ledger.messages.iter().filter(|m| m.number > delivery.delivered).count();
         let pruned = ledger.last.saturating_sub(delivery.delivered + stored as u64);
-        let (first, count) = (kept.first()?, kept.len() as u64 + pruned);
+        let first = kept.first()?;
+        let count = kept.len() as u64 + pruned;
         if delivery.failures > 0 {
             let pause = Duration::from_secs(1 << delivery.failures.min(6)).min(INTERVAL);
             self.pause = self.pause.filter(|(after, _)| *after == delivery.failures);

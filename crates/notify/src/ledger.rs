@@ -84,8 +84,8 @@ impl Ledger {
     }
 
     pub(crate) fn open(&mut self, problem: &Problem, wall_us: u64) {
-        let (Problem { id, severity, what, advice, about, .. }, all) =
-            (problem, self.problems.get_or_insert_default());
+        let Problem { id, severity, what, advice, about, .. } = problem;
+        let all = self.problems.get_or_insert_default();
         if all.values().filter(|open| open.severity == *severity).count() < OPEN_MAX {
             let open = Open {
                 severity: *severity,
@@ -102,7 +102,9 @@ impl Ledger {
     pub(crate) fn acknowledge(&mut self, problem: &Problem, wall_us: u64) {
         let Some(open) = self.problems.get_or_insert_default().get_mut(&problem.id) else { return };
         let silence = problem.silence.as_ref().filter(|silence| silence.until_s.is_none());
-        if let Some(silence) = silence.filter(|_| !open.acknowledged) {
+        if let Some(silence) = silence
+            && !open.acknowledged
+        {
             open.acknowledged = true;
             let what = format!("{} ({})", open.what, silences::in_words(silence));
             let message = Message::new(Kind::Acknowledged, Severity::Info, wall_us, &what, "")
@@ -125,8 +127,8 @@ impl Ledger {
     /// `words`: in place of those with which it was opened.
     pub(crate) fn close(&mut self, id: &str, words: Option<&str>, wall_us: u64) {
         let Some(open) = self.problems.get_or_insert_default().remove(id) else { return };
-        if let Some(group) =
-            open.about.get("group").filter(|_| Code::of_id(id) == Some(Code::GroupDown))
+        if let Some(group) = open.about.get("group")
+            && Code::of_id(id) == Some(Code::GroupDown)
         {
             self.troubles.remove(group);
         }

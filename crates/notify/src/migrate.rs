@@ -13,7 +13,9 @@ use crate::message::line;
 fn subject(id: &str, about: &About, what: &str) -> Option<String> {
     let Some(code) = Code::of_id(id) else { return Some(id.into()) };
     let of = |kind: &str| about.get(kind).map_or("", String::as_str);
-    let (node, group, resource) = (of("node"), of("group"), of("resource"));
+    let node = of("node");
+    let group = of("group");
+    let resource = of("resource");
     Some(line(&match code {
         Code::JobRunning | Code::JobFailed | Code::ResourceUnstable | Code::RecordUnreadable => {
             return None;

@@ -80,7 +80,7 @@ impl Stored {
                 key: silence::KEY.into(),
                 name: name.clone(),
             }));
-        let key = self.silences.as_ref().filter(|_| !ops.is_empty());
+        let key = if ops.is_empty() { None } else { self.silences.as_ref() };
         key.map_or(Ok(()), |key| apply(service, &key.key, key.changed, ops))
     }
 

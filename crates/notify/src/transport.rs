@@ -32,8 +32,8 @@ struct Refusal {
 
 impl Refusal {
     fn of_mail(error: &(dyn std::error::Error + 'static)) -> Self {
-        let (why, smtp) =
-            (error.to_string(), error.downcast_ref::<lettre::transport::smtp::Error>());
+        let why = error.to_string();
+        let smtp = error.downcast_ref::<lettre::transport::smtp::Error>();
         let is_of_content = smtp.is_some_and(|e| e.is_permanent())
             && CONTENT_REPLIES.iter().any(|word| why.to_lowercase().contains(word));
         Self { failure: why.into(), is_of_content }
@@ -104,7 +104,8 @@ fn accepted(
     };
     let mut answer =
         answer.map_err(|e| Refusal { failure: why(e).into(), is_of_content: false })?;
-    let (status, mut body) = (answer.status(), Vec::new());
+    let status = answer.status();
+    let mut body = Vec::new();
     if status.is_success() {
         return Ok(());
     }
@@ -183,7 +184,8 @@ fn mail(
         return Err(refusal.into());
     }
     // The library gives up at the first address that the server refuses.
-    let (all, mut refused) = (mail.envelope(), Vec::new());
+    let all = mail.envelope();
+    let mut refused = Vec::new();
     for address in all.to() {
         let one = Envelope::new(all.from().cloned(), vec![address.clone()])?;
         refused.extend(

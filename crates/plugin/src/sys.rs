@@ -71,13 +71,15 @@ fn text(mut get: impl FnMut(*mut c_char, u32) -> i32) -> Result<Option<String>, 
 }
 
 pub(crate) fn get_value(host: u64, name: &str) -> Result<Option<String>, String> {
-    let (c, name) = (started()?, c_string(name));
+    let c = started()?;
+    let name = c_string(name);
     // SAFETY: a C string that outlives the call, and a buffer of that size.
     text(|out, size| unsafe { (c.get_value)(host, name.as_ptr(), out, size) })
 }
 
 pub(crate) fn set_value(host: u64, name: &str, value: Option<&str>) -> Result<(), String> {
-    let (c, value) = (started()?, value.map(c_string));
+    let c = started()?;
+    let value = value.map(c_string);
     let value = value.as_ref().map_or(ptr::null(), |value| value.as_ptr());
     // SAFETY: C strings that outlive the call, which copies them; or null.
     match unsafe { (c.set_value)(host, c_string(name).as_ptr(), value) } {
@@ -91,7 +93,8 @@ pub(crate) fn dependency(
     index: u32,
     property: Option<&str>,
 ) -> Result<Option<String>, String> {
-    let (c, property) = (started()?, property.map(c_string));
+    let c = started()?;
+    let property = property.map(c_string);
     let property = property.as_ref().map_or(ptr::null(), |name| name.as_ptr());
     // SAFETY: null or a C string that outlives the call, and a buffer of that size.
     text(|out, size| unsafe { (c.dependency)(host, index, property, out, size) })
@@ -337,7 +340,8 @@ const fn size_of_u32<T>() -> u32 {
 /// Whether the type has a property of this name. Asked when the plug-in is compiled: a name with a slip would
 /// protect nothing.
 const fn is_property<T: Resource>(name: &str) -> bool {
-    let (name, mut rest) = (name.as_bytes(), T::PROPERTIES);
+    let name = name.as_bytes();
+    let mut rest = T::PROPERTIES;
     while let [first, others @ ..] = rest {
         let other = first.name.as_bytes();
         let mut at = 0;

@@ -60,9 +60,10 @@ fn local_port(port: u16) -> Result<(), String> {
         }
     }
     drop(done);
-    match results.iter().any(|connected| connected) {
-        true => Ok(()),
-        false => Err(format!("nothing on this node accepts connections on port {port}")),
+    if results.iter().any(|connected| connected) {
+        Ok(())
+    } else {
+        Err(format!("nothing on this node accepts connections on port {port}"))
     }
 }
 

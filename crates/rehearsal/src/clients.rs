@@ -146,7 +146,8 @@ impl Clients<'_> {
 
     /// On the owner. `own`: the sockets of the group's processes.
     pub(crate) fn offered(&mut self, own: &[Socket]) -> Vec<Port> {
-        let (mut ports, node) = (Vec::new(), self.machine.config.name.clone());
+        let mut ports = Vec::new();
+        let node = self.machine.config.name.clone();
         for address in self.subject.addresses.iter().take(ADDRESSES_MAX) {
             let at = |port, is_udp| Target { address: SocketAddr::new(address.ip, port), is_udp };
             // A socket of IPv6 may or may not serve IPv4.
@@ -171,20 +172,19 @@ impl Clients<'_> {
             let offered =
                 BTreeSet::from_iter(BTreeSet::from_iter(offered).into_iter().take(PORTS_MAX));
             let mut targets = offered.clone();
-            targets.extend(
-                offered
-                    .iter()
-                    .all(|target| target.is_udp)
-                    .then(|| at(self.machine.config.port, false)),
-            );
+            if offered.iter().all(|target| target.is_udp) {
+                targets.push(at(self.machine.config.port, false));
+            }
             let mut sources = self.sample_of_clients(address);
             let others = self.machine.config.nodes.values().filter(|other| other.name != node);
             sources.extend(others.filter_map(|other| self.address_of(&other.name, address)));
             let passed = self.ask(&address.network, sources, targets.clone(), None);
             for target in targets {
-                let passed = passed
-                    .as_ref()
-                    .filter(|_| !self.machine.firewall.translates(target.address.port()));
+                let passed = if self.machine.firewall.translates(target.address.port()) {
+                    None
+                } else {
+                    passed.as_ref()
+                };
                 let admitted = passed.map(|all| {
                     all.iter().filter(|(to, _)| *to == target).map(|(_, from)| *from).collect()
                 });
@@ -214,12 +214,13 @@ impl Clients<'_> {
                 what,
                 &self.machine.firewall.remedy(target, false),
             );
-        } else if let Some((port, socket)) = ports
-            .first()
-            .zip(own.iter().find(|socket| !socket.is_udp))
-            .filter(|_| open.is_empty() && self.subject.forwards.is_empty())
+        } else if let Some((port, socket)) =
+            ports.first().zip(own.iter().find(|socket| !socket.is_udp))
+            && open.is_empty()
+            && self.subject.forwards.is_empty()
         {
-            let (ip, local) = (port.address.ip(), socket.local);
+            let ip = port.address.ip();
+            let local = socket.local;
             let what = format!(
                 "nothing listens at {ip} on node '{node}': the application listens at {local}"
             );
@@ -238,27 +239,31 @@ impl Clients<'_> {
     /// firewall that admits it at the node's address alone treats the two addresses differently.
     pub(crate) fn try_bare_addresses(&mut self, ports: &[Port]) {
         let node = self.machine.config.name.clone();
-        for address in self.subject.addresses.iter().filter(|_| self.subject.forwards.is_empty()) {
-            let mut there = ports.iter().filter(|port| port.address.ip() == address.ip);
-            let bare = there.clone().next().filter(|_| there.all(|port| !port.is_offered));
-            let Some((shared, own)) = bare.map(Port::target).zip(self.address_of(&node, address))
-            else {
-                continue;
-            };
-            let own = Target { address: SocketAddr::new(own, shared.address.port()), ..shared };
-            let mut sources = self.sample_of_clients(address);
-            sources.extend(
-                self.subject.peers.iter().filter_map(|peer| self.address_of(peer, address)),
-            );
-            let passed = self.ask(&address.network, sources, [shared, own].into(), None);
-            if passed.is_some_and(|all| !all.is_empty() && all.iter().all(|(to, _)| *to == own)) {
-                let ip = address.ip;
-                let what = format!(
-                    "the firewall of node '{node}' drops packets for {ip} that it admits for the node's own address"
+        if self.subject.forwards.is_empty() {
+            for address in self.subject.addresses.iter() {
+                let mut there = ports.iter().filter(|port| port.address.ip() == address.ip);
+                let bare = there.clone().next().filter(|_| there.all(|port| !port.is_offered));
+                let Some((shared, own)) =
+                    bare.map(Port::target).zip(self.address_of(&node, address))
+                else {
+                    continue;
+                };
+                let own = Target { address: SocketAddr::new(own, shared.address.port()), ..shared };
+                let mut sources = self.sample_of_clients(address);
+                sources.extend(
+                    self.subject.peers.iter().filter_map(|peer| self.address_of(peer, address)),
                 );
-                let remedy =
-                    "admit the group's address too; 'nft list ruleset' there shows the rules";
-                self.warn(DriftCode::PortClosed, &node, format!("address {ip}"), what, remedy);
+                let passed = self.ask(&address.network, sources, [shared, own].into(), None);
+                if passed.is_some_and(|all| !all.is_empty() && all.iter().all(|(to, _)| *to == own))
+                {
+                    let ip = address.ip;
+                    let what = format!(
+                        "the firewall of node '{node}' drops packets for {ip} that it admits for the node's own address"
+                    );
+                    let remedy =
+                        "admit the group's address too; 'nft list ruleset' there shows the rules";
+                    self.warn(DriftCode::PortClosed, &node, format!("address {ip}"), what, remedy);
+                }
             }
         }
     }
@@ -314,13 +319,11 @@ impl Clients<'_> {
             else {
                 continue;
             };
-            let (sources, target) = (
-                self.sample_of_clients(address),
-                Target {
-                    address: SocketAddr::new(address.ip, forward.port),
-                    is_udp: forward.is_udp,
-                },
-            );
+            let sources = self.sample_of_clients(address);
+            let target = Target {
+                address: SocketAddr::new(address.ip, forward.port),
+                is_udp: forward.is_udp,
+            };
             match self
                 .ask(&address.network, sources, [target].into(), Some(forward.server))
                 .map(|passed| passed.is_empty())
@@ -347,12 +350,14 @@ impl Clients<'_> {
 
     /// On a standby.
     pub(crate) fn try_ports(&mut self, owner: &str, ports: &[Port]) -> Invitations {
-        let (mut invitations, node) = (Invitations::new(), self.machine.config.name.clone());
+        let mut invitations = Invitations::new();
+        let node = self.machine.config.name.clone();
         for address in &self.subject.addresses {
             let ports = Vec::from_iter(ports.iter().filter(|port| port.address.ip() == address.ip));
             let reached = self.reach(owner, address, &ports);
             let offered = Vec::from_iter(ports.into_iter().filter(|port| port.is_offered));
-            let (own, owners) = (self.address_of(&node, address), self.address_of(owner, address));
+            let own = self.address_of(&node, address);
+            let owners = self.address_of(owner, address);
             let at_own = |port: &Port| {
                 Some(Target {
                     address: SocketAddr::new(own?, port.address.port()),
@@ -385,12 +390,12 @@ impl Clients<'_> {
             for port in offered {
                 passed.iter().for_each(|passed| self.compare(owner, port, &clients, passed));
                 // A filter in front of the nodes shows only to real packets, and should treat the nodes alike.
-                let Some((target, from)) = at_own(port)
-                    .zip(owners)
-                    .filter(|_| reached.contains(&port.address) && !port.is_udp)
-                else {
+                let Some((target, from)) = at_own(port).zip(owners) else {
                     continue;
                 };
+                if !reached.contains(&port.address) || port.is_udp {
+                    continue;
+                }
                 let admits = passed.as_ref().map(|passed| passed.contains(&(target, from)));
                 if admits != Some(false) && answers(SocketAddr::new(from, target.address.port())) {
                     invitations.push((target.address, admits.is_some()));
@@ -401,7 +406,8 @@ impl Clients<'_> {
     }
 
     fn compare(&mut self, owner: &str, port: &Port, clients: &BTreeSet<IpAddr>, passed: &Passed) {
-        let (node, target) = (self.machine.config.name.clone(), port.target());
+        let node = self.machine.config.name.clone();
+        let target = port.target();
         let expected = port.admitted.iter().flat_map(|all| all.intersection(clients));
         let (admitted, refused): (Vec<IpAddr>, Vec<_>) =
             expected.partition(|&&ip| passed.contains(&(target, ip)));
@@ -431,7 +437,8 @@ impl Clients<'_> {
 
     /// Returns the ports that answer.
     fn reach(&mut self, owner: &str, address: &Address, ports: &[&Port]) -> BTreeSet<SocketAddr> {
-        let (mut reached, node) = (BTreeSet::new(), self.machine.config.name.clone());
+        let mut reached = BTreeSet::new();
+        let node = self.machine.config.name.clone();
         for port in ports.iter().filter(|port| !port.is_udp && !self.subject.is_cut_off) {
             let to = port.address;
             let place = if port.is_offered { to.to_string() } else { to.ip().to_string() };
@@ -442,8 +449,11 @@ impl Clients<'_> {
                     .push(format!("whether {place} answers: this node has no route to it"));
                 continue;
             };
-            let admitted =
-                port.admitted.as_ref().filter(|_| Some(from) == self.address_of(&node, address));
+            let admitted = if Some(from) == self.address_of(&node, address) {
+                port.admitted.as_ref()
+            } else {
+                None
+            };
             if port.admitted.as_ref().is_some_and(BTreeSet::is_empty)
                 || admitted.is_some_and(|all| !all.contains(&from))
             {

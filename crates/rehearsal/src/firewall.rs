@@ -68,7 +68,8 @@ pub(crate) struct Firewall {
 fn tables(listing: &str) -> impl Iterator<Item = (&str, &str, &str)> {
     listing.split_inclusive("\n}\n").filter_map(|table| {
         let mut words = table.lines().find_map(|line| line.strip_prefix("table "))?.split(' ');
-        let (family, name) = (words.next()?, words.next()?);
+        let family = words.next()?;
+        let name = words.next()?;
         (!name.starts_with("wolfpack") && !["bridge", "arp"].contains(&family))
             .then_some((family, name, table))
     })
@@ -108,8 +109,8 @@ fn saved(command: &[&str]) -> Result<String> {
 
 impl Rules {
     fn read() -> Result<Self> {
-        let (listing, mut parts) =
-            (run(&["nft", "--stateless", "list", "ruleset"], "")?, legacy()?);
+        let listing = run(&["nft", "--stateless", "list", "ruleset"], "")?;
+        let mut parts = legacy()?;
         ensure!(
             listing.len() <= RULES_BYTES_MAX,
             "it has more than {} MiB of rules",
@@ -154,8 +155,8 @@ impl Firewall {
 
     fn rules(&mut self) -> Result<&Rules> {
         if !self.is_current {
-            let (began, listing) =
-                (Instant::now(), run(&["nft", "--stateless", "--terse", "list", "ruleset"], "")?);
+            let began = Instant::now();
+            let listing = run(&["nft", "--stateless", "--terse", "list", "ruleset"], "")?;
             let outline = tables(&listing)
                 .map(|(.., table)| table.to_owned())
                 .chain(legacy()?.into_iter().map(|(_, rules)| rules))
@@ -215,7 +216,8 @@ impl Firewall {
 
     /// The command that opens a port.
     pub(crate) fn remedy(&self, Target { address, is_udp }: Target, is_forwarded: bool) -> String {
-        let (port, protocol) = (address.port(), if is_udp { "udp" } else { "tcp" });
+        let port = address.port();
+        let protocol = if is_udp { "udp" } else { "tcp" };
         let has = |words: &str| self.outline.contains(words);
         match is_forwarded {
             false if has("jump ufw-user-input") || has("-j ufw-user-input") => format!("run 'ufw allow {port}/{protocol}' there"),

@@ -52,8 +52,9 @@ fn side(state: Option<&State>, aspects: &[&str]) -> String {
 impl Pair<'_> {
     /// `measured`: in the order of the things, each with what this node has.
     pub(crate) fn judge(&self, measured: &[(&Need, Option<State>)], report: &mut Report) {
-        let (mut alike, mut other_packages, mut missing) =
-            (BTreeMap::new(), BTreeSet::new(), Vec::new());
+        let mut alike = BTreeMap::new();
+        let mut other_packages = BTreeSet::new();
+        let mut missing = Vec::new();
         let mut is_other_release = false;
         let lacks_child = |top: &str| {
             measured
@@ -101,15 +102,16 @@ impl Pair<'_> {
             // A rolling update must get past packages that were renamed.
             drift.bars &= *kind != Kind::Package
                 || !(is_other_release || is_library && has_other_program(measured));
-            missing.extend((own.is_none() && name.starts_with('/')).then_some(name));
+            if own.is_none() && name.starts_with('/') {
+                missing.push(name);
+            }
             report.findings.push(drift);
         }
         let counts =
             Vec::from_iter(alike.iter().map(|(kind, count)| format!("{} {count}", kind.noun())));
-        report.proved.extend(
-            (!counts.is_empty())
-                .then(|| format!("as on node {}: {}", self.owner, counts.join(", "))),
-        );
+        if !counts.is_empty() {
+            report.proved.push(format!("as on node {}: {}", self.owner, counts.join(", ")));
+        }
     }
 
     fn drift(&self, code: DriftCode, need: &Need, what: String, remedy: String) -> Drift {
@@ -140,9 +142,10 @@ impl Pair<'_> {
             return format!("make it the same on {owner} and {node}");
         }
         let paths = Vec::from_iter(need.proposal.iter().map(|path| quoted(path))).join(" ");
-        let then = match need.thing.1.starts_with("/etc/cron") {
-            true => format!("; first put 'wolfpack if-owner {group} --' before its jobs"),
-            false => String::new(),
+        let then = if need.thing.1.starts_with("/etc/cron") {
+            format!("; first put 'wolfpack if-owner {group} --' before its jobs")
+        } else {
+            String::new()
         };
         format!("run 'wolfpack files add {group} {paths}', which keeps it as on the owner{then}")
     }
@@ -156,9 +159,10 @@ impl Pair<'_> {
     }
 
     fn lacks(&self, need: &Need) -> Drift {
-        let (Self { owner, node, .. }, thing @ Thing(kind, name)) = (self, &need.thing);
-        let (word, value) =
-            (quoted(name), |aspect| need.state.get(aspect).map_or("", String::as_str));
+        let Self { owner, node, .. } = self;
+        let thing @ Thing(kind, name) = &need.thing;
+        let word = quoted(name);
+        let value = |aspect| need.state.get(aspect).map_or("", String::as_str);
         let number = |option| {
             need.state
                 .get(aspect::NUMBER)
@@ -204,8 +208,10 @@ impl Pair<'_> {
     }
 
     fn differs(&self, need: &Need, own: &State, name: &str) -> Drift {
-        let (Self { owner, node, .. }, thing) = (self, &need.thing);
-        let (theirs, word) = (&need.state[name], quoted(&thing.1));
+        let Self { owner, node, .. } = self;
+        let thing = &need.thing;
+        let theirs = &need.state[name];
+        let word = quoted(&thing.1);
         let what = match own.get(name) {
             None => format!("{thing} on node '{node}' lacks the {name} that it has on '{owner}'"),
             Some(_) if theirs.starts_with(DIGEST) => {

@@ -167,7 +167,10 @@ impl Machine {
             Kind::File => self.files.measure(path, wants),
             Kind::Directory => {
                 let mut own = self.files.measure(path, wants);
-                if let Some(own) = own.as_mut().filter(|_| wants(aspect::TREE) && path.is_dir()) {
+                if let Some(own) = own.as_mut()
+                    && wants(aspect::TREE)
+                    && path.is_dir()
+                {
                     // A tree that is too large is not walked again before the next thorough rehearsal.
                     ensure!(!memo.contains_key(thing), TooLarge);
                     let digest = self.files.tree(path);

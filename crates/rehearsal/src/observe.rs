@@ -96,7 +96,8 @@ pub(crate) fn observe(
 ) -> Result<Observation> {
     let all = processes::sample(&machine.processes_of(subject))?;
     let sockets = all.iter().flat_map(|process| &process.sockets).copied().collect();
-    let (travelling, hosts) = (data::travelling(machine, subject), system::hosts(machine));
+    let travelling = data::travelling(machine, subject);
+    let hosts = system::hosts(machine);
     let (found, queue, seen, made, companions, named_addresses) = Default::default();
     let mut observer = Observer {
         machine,

@@ -107,7 +107,9 @@ impl Scripts<'_> {
     /// On another node.
     pub(crate) fn obey(&mut self, orders: &Orders) {
         let checks = self.role.checks();
-        if let Some(found) = orders.found.as_ref().filter(|_| !checks.inspect.is_empty()) {
+        if let Some(found) = orders.found.as_ref()
+            && !checks.inspect.is_empty()
+        {
             let verdict = self.run(&checks.inspect, Some(found));
             if self.note("inspect", verdict, true).is_some() {
                 self.report.proved.push("the role's own checks pass".into());

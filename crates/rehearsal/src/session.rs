@@ -183,7 +183,8 @@ impl Session {
                 .map(|role| Scripts { machine, subject, role, report }.order(&found.carried))
                 .unwrap_or_default()
         });
-        let (mut report, mut all) = (report.clone(), Vec::new());
+        let mut report = report.clone();
+        let mut all = Vec::new();
         for (thing, want) in found.wants {
             let wants = |aspect: &str| want.aspects.contains(aspect);
             let state = match machine.measure(subject, &thing, &wants, memo) {
@@ -204,7 +205,9 @@ impl Session {
         report.proposed = found.proposed.into_iter().take(PROPOSED_MAX).collect();
         report.findings.extend(role_data::outside(subject, &node, &found.stays));
         report.findings.extend(role_data::volumes(machine, subject, &node)?);
-        report.findings.extend(subject.lacks_sync.then(|| role_data::unflushed(subject, &node)));
+        if subject.lacks_sync {
+            report.findings.push(role_data::unflushed(subject, &node));
+        }
         let mut clients = Clients { machine, subject, report: &mut report };
         self.needs.ports = clients.offered(&found.listeners);
         clients.report.ports = self.needs.ports.iter().filter_map(Port::for_clients).collect();
@@ -239,12 +242,13 @@ impl Session {
         } else if needs != self.needs {
             (self.costly.memo, self.costly.declared) = Default::default();
         }
-        let (mut report, mut measured, node) =
-            (Report::default(), Vec::new(), machine.config.name.clone());
+        let mut report = Report::default();
+        let mut measured = Vec::new();
+        let node = machine.config.name.clone();
         let is_setting = |need: &Need| need.thing.0 == Kind::Setting;
-        if let Some(role) = subject
-            .role
-            .filter(|_| self.costly.declared.is_none() && needs.all.iter().any(is_setting))
+        if let Some(role) = subject.role
+            && self.costly.declared.is_none()
+            && needs.all.iter().any(is_setting)
         {
             self.costly.declared =
                 Scripts { machine, subject, role, report: &mut report }.declared();
@@ -274,9 +278,8 @@ impl Session {
             &mut self.fingerprint,
             format!("{:?}", (&report.findings, subject.copy, subject.has_working_servers)),
         ) != self.fingerprint;
-        if let Some(role) = subject
-            .role
-            .filter(|_| has_changed || self.costly.orders.as_ref() != Some(&needs.scripts))
+        if let Some(role) = subject.role
+            && (has_changed || self.costly.orders.as_ref() != Some(&needs.scripts))
         {
             (self.costly.report, self.costly.orders) =
                 (Report::default(), Some(needs.scripts.clone()));

@@ -124,7 +124,8 @@ impl<'a> Subject<'a> {
         for resource in own() {
             subject.add(resource, &resource.id);
             // The server of a database is in a group of its own on each node.
-            let servers = resource.properties.get("of").filter(|_| resource.kind == primary::NAME);
+            let servers =
+                if resource.kind == primary::NAME { resource.properties.get("of") } else { None };
             all.iter().filter(|r| Some(&r.group) == servers).for_each(|r| subject.add(r, &r.name));
         }
         if let Some(role) = role.filter(|role| !role.data.is_empty()) {
@@ -149,7 +150,8 @@ impl<'a> Subject<'a> {
     }
 
     fn add(&mut self, resource: &'a ResourceStatus, key: &'a String) {
-        let (name, given) = (&resource.name, &resource.properties);
+        let name = &resource.name;
+        let given = &resource.properties;
         self.carried.extend(
             given
                 .get(checkpoints::NAME)
@@ -177,25 +179,16 @@ impl<'a> Subject<'a> {
             virtual_machine::NAME => {
                 let Ok(guest) = virtual_machine::read(given) else { return };
                 self.has_guest = true;
-                self.images.extend(
-                    guest
-                        .domain
-                        .disks
-                        .into_iter()
-                        .flat_map(|disk| disk.path)
-                        .filter(|_| guest.is_shared),
-                );
+                if guest.is_shared {
+                    self.images.extend(guest.domain.disks.into_iter().flat_map(|disk| disk.path));
+                }
                 self.media.extend(guest.domain.media);
             }
             load_balancer::NAME => {
                 let Ok(p) = load_balancer::read(given) else { return };
-                self.steering.extend(
-                    resource
-                        .servers
-                        .iter()
-                        .any(|server| server.state == ServerState::Up)
-                        .then_some(resource),
-                );
+                if resource.servers.iter().any(|server| server.state == ServerState::Up) {
+                    self.steering.push(resource);
+                }
                 let server = p
                     .endpoints()
                     .next()

@@ -68,7 +68,8 @@ struct Worker<'a> {
 /// Returns only if the configuration cannot be read.
 pub(crate) fn run(config_file: &Path) -> Result<()> {
     let machine = Machine::new(load_config(config_file)?);
-    let (service, (wake, woken)) = (Service::of_node(&machine.config.run_dir), sync_channel(1));
+    let service = Service::of_node(&machine.config.run_dir);
+    let (wake, woken) = sync_channel(1);
     // A full channel wakes the worker already.
     let wake = move || wake.try_send(()).unwrap_or(());
     for key in [KEY, wolfpack_admin::files::KEY] {
@@ -82,7 +83,8 @@ pub(crate) fn run(config_file: &Path) -> Result<()> {
         next_round: Instant::now(),
         pause: FIRST_LOOK,
     };
-    let (mut has_news, mut said) = (true, None);
+    let mut has_news = true;
+    let mut said = None;
     loop {
         let trouble = worker.look(has_news).err().map(|e| format!("{e:#}"));
         match &trouble {
@@ -193,8 +195,9 @@ impl Worker<'_> {
     ) -> Result<Vec<(&'s GroupStatus, Option<TreeKey>)>> {
         let own: BTreeMap<_, _> =
             s.rehearsals.iter().filter(|r| r.node == s.node).map(|r| (&r.group, r)).collect();
-        let (mut before, mut due, now) =
-            (std::mem::take(&mut self.entries), Vec::new(), Instant::now());
+        let mut before = std::mem::take(&mut self.entries);
+        let mut due = Vec::new();
+        let now = Instant::now();
         for group in
             s.groups.iter().filter(|group| own.contains_key(&group.name) && serves(s, &group.name))
         {
@@ -215,8 +218,8 @@ impl Worker<'_> {
             if std::mem::replace(&mut entry.settings, settings) != entry.settings {
                 entry.again.get_or_insert(now);
             }
-            let (is_owner, is_pending) =
-                (group.owner.as_ref() == Some(&s.node), own[&group.name].is_pending);
+            let is_owner = group.owner.as_ref() == Some(&s.node);
+            let is_pending = own[&group.name].is_pending;
             // The node's own copy comes first, because the role's test reads it.
             let mut copies = s.files.iter().filter(|l| l.id == group.id).flat_map(|l| &l.copies);
             if copies.any(|copy| copy.node == s.node && copy.is_pending) {
@@ -225,10 +228,9 @@ impl Worker<'_> {
             let is_time = entry.again.map_or(is_round, |at| at <= now) || is_owner && is_pending;
             if is_time || !is_owner && (has_news || is_pending) {
                 let key = self.service.key(&rehearsal::key(&group.id))?;
-                due.extend(
-                    (is_time || changed(key.as_ref(), needs::VALUE) != entry.judged)
-                        .then_some((group, key)),
-                );
+                if is_time || changed(key.as_ref(), needs::VALUE) != entry.judged {
+                    due.push((group, key));
+                }
             }
         }
         due.sort_by_key(|(group, _)| !own[&group.name].is_pending);
@@ -242,12 +244,10 @@ impl Worker<'_> {
         key: Option<&TreeKey>,
         subject: &Subject<'_>,
     ) -> Result<()> {
-        let (entry, machine) =
-            (self.entries.get_mut(&group.id).context("the group has no entry")?, &mut self.machine);
-        let (value, all) = (
-            |name: &str| key?.value(name),
-            || s.rehearsals.iter().filter(|r| r.group == group.name),
-        );
+        let entry = self.entries.get_mut(&group.id).context("the group has no entry")?;
+        let machine = &mut self.machine;
+        let value = |name: &str| key?.value(name);
+        let all = || s.rehearsals.iter().filter(|r| r.group == group.name);
         entry.session.age(machine, all().any(|r| r.open(&s.silences).next().is_some()));
         let (report, record) = if group.owner.as_ref() == Some(&s.node) {
             let is_current = |r: &&Rehearsal| {

@@ -79,8 +79,8 @@ impl Instance<'_> {
         while !self.inbox.state().stops {
             self.look()?;
             self.inbox.state().health.ready = true;
-            let (wanted, is_primary) =
-                (self.inbox.state().is_wanted(), self.report.shown.role == Role::Primary);
+            let wanted = self.inbox.state().is_wanted();
+            let is_primary = self.report.shown.role == Role::Primary;
             let refuses = !is_primary && self.score(&self.setup.node_name) <= 0;
             self.inbox.answer(
                 is_primary,

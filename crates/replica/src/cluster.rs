@@ -133,7 +133,11 @@ impl View {
     /// None: the node is no member.
     pub(crate) fn incarnation(&self, name: &str) -> Option<u64> {
         let node = self.nodes.iter().find(|node| node.name.eq_ignore_ascii_case(name))?;
-        node.incarnation.filter(|_| matches!(node.state, NodeState::Up | NodeState::Paused))
+        if matches!(node.state, NodeState::Up | NodeState::Paused) {
+            node.incarnation
+        } else {
+            None
+        }
     }
 }
 
@@ -264,7 +268,8 @@ impl<'a> Cluster<'a> {
 
     /// Deletes the instruction about a node, unless another one has replaced it.
     pub(crate) fn end_instruction(&mut self, node: NodeId) -> Result<()> {
-        let (key, name) = (self.key.clone(), instruction_value(node));
+        let key = self.key.clone();
+        let name = instruction_value(node);
         let Some(value) = self.view.value(&name).cloned() else { return Ok(()) };
         let same = Precondition::ValueEquals { key: key.clone(), name: name.clone(), value };
         let ops = vec![TreeOp::DeleteValue { key, name }];

@@ -90,7 +90,8 @@ pub fn socket(run_dir: &Path, group: &str) -> PathBuf {
 /// # Errors
 /// No keeper answers there.
 pub fn ask(socket: &Path, ask: Ask) -> io::Result<(Health, UnixStream)> {
-    let (connection, mut line) = (UnixStream::connect(socket)?, String::new());
+    let connection = UnixStream::connect(socket)?;
+    let mut line = String::new();
     connection.set_read_timeout(Some(TIMEOUT))?;
     write_json_line(&connection, &ask)?;
     BufReader::new(&connection).read_line(&mut line)?;

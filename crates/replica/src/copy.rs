@@ -184,7 +184,8 @@ impl Site<'_> {
 
     /// Root renames only what belongs to the server's user, wherever a link leads.
     fn own_directory(&self, directory: &Path) -> Result<PathBuf> {
-        let (real, account) = (fs::canonicalize(directory)?, &self.user.name);
+        let real = fs::canonicalize(directory)?;
+        let account = &self.user.name;
         let is_own = real.metadata()?.uid() == self.user.uid.as_raw();
         ensure!(is_own, "{} has files, and does not belong to {account}", real.display());
         Ok(real)
@@ -232,7 +233,8 @@ impl Site<'_> {
         let real = fs::canonicalize(&self.properties.data)?;
         let is_whole = real.join(self.stamp_name()).exists() && !annex::has_volume(&real)?;
         // The rename fails for a mount point, and if the copy from before a failed clone is still kept.
-        if let Some(kept) = self.outdated().filter(|_| is_whole)
+        if let Some(kept) = self.outdated()
+            && is_whole
             && fs::rename(&real, &kept).is_ok()
         {
             eprintln!("the outdated copy stays in {} until the new one works", kept.display());

@@ -179,7 +179,8 @@ impl Driver<'_> {
             && record.primary() == Some(self.site.setup.node)
             && self.engine.can_resume();
         self.compare(&record)?;
-        let (standbys, source) = (self.standbys(&record), self.source(&record));
+        let standbys = self.standbys(&record);
+        let source = self.source(&record);
         let further = match self.verdict() {
             Verdict::Behind(node) if record.is_good(self.site.setup.node) && source.is_none() => {
                 Some(node).filter(|&node| {
@@ -188,7 +189,8 @@ impl Driver<'_> {
             }
             _ => None,
         };
-        let (is_standby_stuck, view) = (self.is_standby_stuck(&standbys), &self.cluster.view);
+        let is_standby_stuck = self.is_standby_stuck(&standbys);
+        let view = &self.cluster.view;
         let sight = Sight {
             record,
             wanted: self.site.inbox.state().is_wanted(),
@@ -231,7 +233,8 @@ impl Driver<'_> {
 
     /// Those for which commits may wait, the best first.
     fn standbys(&mut self, record: &Record) -> Vec<NodeId> {
-        let (me, view) = (self.site.setup.node, &self.cluster.view);
+        let me = self.site.setup.node;
+        let view = &self.cluster.view;
         let follows = |node: &NodeId| {
             view.peer(*node).is_some_and(|p| {
                 (p.report.streams_from, p.report.lineage) == (Some(me), Some(record.copies.lineage))
@@ -412,7 +415,9 @@ impl Driver<'_> {
             && !self.successors.is_offline(&mut self.cluster);
         self.successors.forget_group();
         let mut limit = if hurries { HURRY } else { LEISURE };
-        if let Some(process) = self.process.as_mut().filter(|_| hurries) {
+        if let Some(process) = self.process.as_mut()
+            && hurries
+        {
             let began = Instant::now();
             let has_retired = self.engine.retire(process, limit)?;
             self.site.inbox.state().health.promoted &= !has_retired;
@@ -428,7 +433,9 @@ impl Driver<'_> {
         if let Some(mut process) = self.process.take() {
             let last = process.try_wait()?.is_none().then(|| self.last_look()).flatten();
             self.engine.stop(&mut process, limit)?;
-            if let Some(last) = last.filter(|_| process.wait().is_ok_and(|end| end.success())) {
+            if let Some(last) = last
+                && process.wait().is_ok_and(|end| end.success())
+            {
                 self.note_stop(last).unwrap_or_else(|e| eprintln!("{e:#}"));
             }
         }

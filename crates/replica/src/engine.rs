@@ -342,7 +342,8 @@ impl Site<'_> {
 
     /// Returns what long work calls often, with its progress. That fails if the work must end.
     fn attendant(&self, doing: &str) -> impl FnMut(&dyn Fn() -> String) -> Result<()> {
-        let (mut time, mut due) = (Stopwatch::default(), Duration::ZERO);
+        let mut time = Stopwatch::default();
+        let mut due = Duration::ZERO;
         move |progress| {
             self.make_room()?;
             let mut state = self.inbox.state();

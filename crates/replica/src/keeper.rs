@@ -139,7 +139,7 @@ impl Keeper {
     /// acknowledged nothing. The server must have ended.
     #[must_use]
     pub fn way_back(&self, record: &Record) -> Option<NodeId> {
-        self.displaced.filter(|_| self.own == Some(record.standing.version))
+        if self.own == Some(record.standing.version) { self.displaced } else { None }
     }
 
     /// The next step; none if there is nothing to do.
@@ -179,9 +179,10 @@ impl Keeper {
     /// The step, once an own record calls this copy the only good one.
     fn alone(&self, s: &Sight, rule: Rule, step: Step) -> Step {
         let only = (s.record.primary(), s.record.standby()) == (Some(self.me), None);
-        match only && self.own == Some(s.record.standing.version) || !self.rules.holds(rule) {
-            true => step,
-            false => Step::Record { primary: self.me, standby: None },
+        if only && self.own == Some(s.record.standing.version) || !self.rules.holds(rule) {
+            step
+        } else {
+            Step::Record { primary: self.me, standby: None }
         }
     }
 
@@ -197,7 +198,10 @@ impl Keeper {
         if let Some(further) = s.further.filter(|&node| good && !s.record.is_good(node)) {
             return Some(Step::Record { primary: further, standby: None });
         }
-        let source = s.source.filter(|_| follows != s.source)?;
+        let source = s.source?;
+        if follows == s.source {
+            return None;
+        }
         // Redis would overwrite its data as soon as it follows.
         let has_surplus = self.has_surplus(s)?;
         self.stuck = has_surplus && !good;
@@ -218,7 +222,10 @@ impl Keeper {
         if current && !self.is_due_for_rebuild(s) {
             return Some(Step::Start);
         }
-        let source = s.source.filter(|_| !good)?;
+        let source = s.source?;
+        if good {
+            return None;
+        }
         Some(
             match self.own == Some(s.record.standing.version)
                 || !self.rules.holds(Rule::ReplicaRebuild)
@@ -235,7 +242,9 @@ impl Keeper {
         if s.record.primary() != Some(self.me) {
             return Some(Step::Stop);
         }
-        if let Some(successor) = waits_for.filter(|_| s.is_successor_behind) {
+        if let Some(successor) = waits_for
+            && s.is_successor_behind
+        {
             return Some(self.alone(s, Rule::ReplicaAlone, Step::Demote(successor)));
         }
         if !s.wanted {

@@ -71,10 +71,12 @@ impl Unit {
     pub(crate) fn read(site: &Site<'_>) -> Self {
         let server = site.properties;
         let mut unit = Self::default();
-        let Some(name) = name(&server.config).filter(|_| Path::new("/run/systemd/system").exists())
-        else {
+        let Some(name) = name(&server.config) else {
             return unit;
         };
+        if !Path::new("/run/systemd/system").exists() {
+            return unit;
+        }
         match units::show(&[&format!("{name}.service")], &[]).timeout(SYSTEMD_TIMEOUT).run() {
             Ok(shown) => unit.shown = units::Unit::parse(&shown),
             Err(e) => eprintln!("the server lacks the limits and environment of {name}: {e:#}"),

@@ -89,7 +89,9 @@ enum Mode {
 }
 
 fn parse(args: impl Iterator<Item = String>) -> Result<Mode, String> {
-    let (mut modes, mut config, mut monitor) = (Vec::new(), None, None);
+    let mut modes = Vec::new();
+    let mut config = None;
+    let mut monitor = None;
     let mut args = args;
     while let Some(arg) = args.next() {
         match arg.as_str() {

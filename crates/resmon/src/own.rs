@@ -66,7 +66,8 @@ impl Own {
     /// # Errors
     /// As [`Self::ask`].
     pub(crate) fn set_value(&self, name: String, text: Option<String>) -> Result<(), ErrorReply> {
-        let (key, deletes) = (self.scope.key.clone(), text.is_none());
+        let key = self.scope.key.clone();
+        let deletes = text.is_none();
         let op = match text {
             Some(text) => TreeOp::SetValue { key, name, value: TreeValue::Sz(text) },
             None => TreeOp::DeleteValue { key, name },

@@ -112,9 +112,10 @@ fn lacks_user(root: &Path, user: &str) -> bool {
 }
 
 fn flaw_of_program(program: &Path) -> Option<String> {
-    match trust::is_anybodys(&program.metadata().ok()?) {
-        true => Some("it is world-writable".into()),
-        false => without_interpreter(program).map(|fault| fault.0),
+    if trust::is_anybodys(&program.metadata().ok()?) {
+        Some("it is world-writable".into())
+    } else {
+        without_interpreter(program).map(|fault| fault.0)
     }
 }
 
@@ -134,7 +135,8 @@ pub fn without_interpreter(program: &Path) -> Option<Fault> {
     if name.as_os_str().is_empty() || name.exists() {
         return None;
     }
-    let (path, shown) = (program.display(), name.display().to_string());
+    let path = program.display();
+    let shown = name.display().to_string();
     Some(Fault(match shown.strip_suffix('\r') {
         Some(named) => format!(
             "{path} has Windows line endings, so its interpreter would be '{named}\\r': convert it \

@@ -79,7 +79,8 @@ impl Connections {
     /// # Errors
     /// There can be no thread.
     pub(crate) fn start(me: NodeId, done: Post<Done>, calls: Post<ApiCall>) -> io::Result<Self> {
-        let (moves, syns) = (moves::Moves::default(), syns::Syns::start(done.clone())?);
+        let moves = moves::Moves::default();
+        let syns = syns::Syns::start(done.clone())?;
         let (errands, inbox) = bounded(QUEUE);
         let thread = thread::Builder::new().name("connections".into()).stack_size(256 << 10);
         thread.spawn(move || work(&inbox, &done, (me, &calls)))?;
@@ -95,7 +96,8 @@ impl Connections {
     }
 
     fn list(&self) {
-        let (addresses, urgent) = (self.lists.watched(), self.lists.has_gone_address());
+        let addresses = self.lists.watched();
+        let urgent = self.lists.has_gone_address();
         if !addresses.is_empty() && self.errands.is_empty() {
             let _ = self.errands.try_send(Errand::List { addresses, urgent });
         }
@@ -152,7 +154,8 @@ impl Effects {
 }
 
 fn work(errands: &Receiver<Errand>, done: &Post<Done>, (me, calls): (NodeId, &Post<ApiCall>)) {
-    let (mut rested, mut warned) = (Instant::ZERO, false);
+    let mut rested = Instant::ZERO;
+    let mut warned = false;
     for errand in errands {
         let begun = boottime();
         let result = match errand {

@@ -153,7 +153,8 @@ fn start(
     boot: Boot,
 ) -> Result<Service, StartError> {
     let thread = |source| StartError::System { act: "start a thread", source };
-    let (cluster, witness_key) = (key.cluster_id(), key.clone());
+    let cluster = key.cluster_id();
+    let witness_key = key.clone();
     let node_key = setup::node_key(&config)?;
     let in_cluster = stored.loaded.record.accepted.is_some();
     let journal = Journal::open(config.me, &config.state_dir).saying_others(config.log.other_nodes);
@@ -161,7 +162,8 @@ fn start(
     guard.listen(supervised_tx.clone())?;
     let monitor = Monitor::start(monitor, me, 0, Vec::new(), supervised_tx.clone())
         .map_err(|source| StartError::Guard { path: guard::socket(&config.run_dir), source })?;
-    let (section, lease) = (LeaseWriter::open(guard.section(), me)?, Lease::default());
+    let section = LeaseWriter::open(guard.section(), me)?;
+    let lease = Lease::default();
     let known_lease = lease.clone().known();
     let (calls_tx, calls) = post::queue(CALLS);
     let first = boot.first;

@@ -403,7 +403,8 @@ impl Effects {
 
     /// What needs more than the core: carried out here, or prepared for it.
     fn serve(&mut self, id: u64, call: Call) -> Result<Option<Input>, ErrorReply> {
-        let (trial, event) = (call.is_trial(), call.event());
+        let trial = call.is_trial();
+        let event = call.event();
         match call.request {
             // These two reach the core, which tells of them.
             Request::ClusterCreate { name, overwrite } => {

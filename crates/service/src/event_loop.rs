@@ -432,9 +432,10 @@ impl Service {
             self.effects.witness.let_go();
             tracing::info!("{why}");
         } else {
-            let text = match bequeaths {
-                true => format!("the service restarts, and its resources are held or stop: {why}"),
-                false => format!("the service and all resources on this node stop: {why}"),
+            let text = if bequeaths {
+                format!("the service restarts, and its resources are held or stop: {why}")
+            } else {
+                format!("the service and all resources on this node stop: {why}")
             };
             let kind = EventKind::ResourcesTerminated { why: why.clone() };
             let event = Event { kind, severity: Severity::Error, text };

@@ -56,7 +56,9 @@ impl Effects {
         let Some(peer) = self.config.nodes.get(&node).filter(|n| !n.fence.is_empty()) else {
             return self.backlog.push_back(ended(node, FenceReport::default()));
         };
-        let (name, agents, done) = (peer.name.clone(), peer.fence.clone(), self.jobs.clone());
+        let name = peer.name.clone();
+        let agents = peer.fence.clone();
+        let done = self.jobs.clone();
         let begun = thread::Builder::new().name("wolfpack-fence".into()).spawn(move || {
             let report = try_in_order(&name, &agents, until);
             // The service may have ended meanwhile.
@@ -82,7 +84,7 @@ fn proves(agent: &FenceAgent, name: &str, anew: bool) -> Result<(), AgentError> 
         return Err(AgentError::OtherMachine);
     }
     let known = || lock(&CUT_ONLY);
-    let before = known().get(&agent.agent).copied().filter(|_| !anew);
+    let before = if anew { None } else { known().get(&agent.agent).copied() };
     let cuts = before.unwrap_or_else(|| ends_machines(agent, name).is_err());
     known().insert(agent.agent.clone(), cuts);
     if cuts { Err(AgentError::CutsOnly) } else { Ok(()) }

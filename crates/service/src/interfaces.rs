@@ -78,9 +78,12 @@ pub(crate) fn is_missing(ip: IpAddr) -> bool {
 
 /// A node that has lost its own address would otherwise blame the others for the missing quorum.
 pub(crate) fn name_missing_address(config: &Config, status: &mut ClusterStatus) {
-    let Some(awaited) = status.waiting_for.as_mut().filter(|_| !status.quorum.has_quorum) else {
+    let Some(awaited) = status.waiting_for.as_mut() else {
         return;
     };
+    if status.quorum.has_quorum {
+        return;
+    }
     for network in config.networks.iter().filter(|n| n.role != Role::Client) {
         if let Some(&ip) = config.nodes.get(&config.me).and_then(|me| me.addresses.get(&network.id))
             && is_missing(ip)
@@ -137,9 +140,10 @@ impl Watcher {
         }
         let report = |w: &mut Watched| InterfaceReport {
             network: w.network.id,
-            fault: match w.has_carrier {
-                true => (!w.hosts.answer(now)).then_some(NetworkFault::Unanswered),
-                false => Some(NetworkFault::NoCarrier),
+            fault: if w.has_carrier {
+                (!w.hosts.answer(now)).then_some(NetworkFault::Unanswered)
+            } else {
+                Some(NetworkFault::NoCarrier)
             },
             internal: w.network.role == Role::Internal,
             subnets: w.subnets.clone(),

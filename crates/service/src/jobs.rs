@@ -184,7 +184,8 @@ impl Effects {
             self.keeps_witness(&call.request)?;
             return Ok(Some(Input::Request { id, entropy: register, call }));
         };
-        let (asked, place) = (exclusion.unwrap_or_default(), place.expose());
+        let asked = exclusion.unwrap_or_default();
+        let place = place.expose();
         if let Some(open) = self.witness.spec().filter(|open| open.place == place) {
             if exclusion.is_some_and(|e| e != open.exclusion) {
                 return Err(refusal(
@@ -442,7 +443,8 @@ impl Effects {
 
     /// The cluster key file is to be read again, by a thread: nobody knows how long a disk takes.
     pub(crate) fn reload_key(&self, id: Option<u64>) -> Result<Option<Input>, ErrorReply> {
-        let (path, cluster) = (self.config.key_file.clone(), self.cluster);
+        let path = self.config.key_file.clone();
+        let cluster = self.cluster;
         let done = self.jobs.clone();
         thread::Builder::new()
             .name("wolfpack-key".into())

@@ -148,8 +148,10 @@ impl Journal {
         };
         let own_file = file(OWN_FILE, "wolfpack-events");
         let others_file = file(OTHERS_FILE, "wolfpack-others");
-        let (objects_end, objects_file) = (last_object(dir), file(OBJECTS_FILE, "wolfpack-object"));
-        let (log, news) = (Mutex::new(log), Condvar::new());
+        let objects_end = last_object(dir);
+        let objects_file = file(OBJECTS_FILE, "wolfpack-object");
+        let log = Mutex::new(log);
+        let news = Condvar::new();
         let journald = crate::journald::open();
         let shared = Arc::new(Shared {
             me,

@@ -80,7 +80,8 @@ pub(crate) fn message(event: &StampedEvent) -> Vec<u8> {
         Severity::Warning => "4",
         Severity::Error => "3",
     };
-    let (id, number) = (message_id(kind), event.id.to_string());
+    let id = message_id(kind);
+    let number = event.id.to_string();
     let cause = event.cause.map(|cause| cause.to_string());
     let about = event.about.nodes.join(" ");
     let mut all = vec![

@@ -88,7 +88,8 @@ impl Effects {
     /// A new cluster key is asked for.
     pub(crate) fn rotate_key(&mut self, id: u64, without: &[String]) -> Result<(), ErrorReply> {
         let without = self.nodes_named(without)?;
-        let (path, cluster) = (self.config.key_file.clone(), self.cluster);
+        let path = self.config.key_file.clone();
+        let cluster = self.cluster;
         let done = self.jobs.clone();
         let work = move || {
             let present = read_key(&path, cluster);
@@ -251,7 +252,8 @@ impl Effects {
         call: u64,
         keys: (SecretKey, Option<SecretKey>),
     ) -> Result<(), String> {
-        let (path, cluster) = (self.config.key_file.clone(), self.cluster);
+        let path = self.config.key_file.clone();
+        let cluster = self.cluster;
         let done = self.jobs.clone();
         let work = move || {
             let key = write(&path, cluster, &keys);

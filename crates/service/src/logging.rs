@@ -93,7 +93,8 @@ where
                 Level::INFO => "info",
                 _ => "debug",
             };
-            let (seconds, micros) = (wall_us / 1_000_000, wall_us % 1_000_000);
+            let seconds = wall_us / 1_000_000;
+            let micros = wall_us % 1_000_000;
             write!(writer, "{seconds}.{micros:06} boot {boot_us} {name}: ")?;
         } else {
             // sd-daemon(3): syslog priorities at the start of the line.

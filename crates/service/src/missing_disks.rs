@@ -59,7 +59,9 @@ pub(crate) fn start(cluster: ClusterId, me: NodeId, calls: Post<ApiCall>) -> io:
     let work = move || -> Option<()> {
         // Those in userspace that were missing at the last look.
         let mut unreached = BTreeSet::new();
-        let (mut misses, mut has_looked, mut trusted_until) = (false, false, 0);
+        let mut misses = false;
+        let mut has_looked = false;
+        let mut trusted_until = 0;
         let mut trials = Trials::new();
         for step in 1_usize.. {
             thread::sleep(STEP);

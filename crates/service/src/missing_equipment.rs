@@ -43,7 +43,10 @@ pub(crate) fn start(
     calls: Post<ApiCall>,
 ) -> io::Result<()> {
     let work = move || -> Option<()> {
-        let (mut needs, mut count, mut kept, mut stale) = (Needs::new(), 0, None, true);
+        let mut needs = Needs::new();
+        let mut count = 0;
+        let mut kept = None;
+        let mut stale = true;
         let mut upkeep = Upkeep::new();
         loop {
             // Before the pause, in which what was stored is applied.

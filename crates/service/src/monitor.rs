@@ -53,7 +53,8 @@ impl Monitor {
                 .spawn(body)
                 .map_err(|source| RpcError::Kernel { act: "start a thread", source })
         };
-        let (out, answers) = (Arc::clone(&channel), notify.clone());
+        let out = Arc::clone(&channel);
+        let answers = notify.clone();
         spawn(
             "wolfpack-mon-tx",
             Box::new(move || {

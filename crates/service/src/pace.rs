@@ -22,7 +22,8 @@ pub(crate) fn check(config: &Config) -> Result<(), StartError> {
 }
 
 fn judge(config: &Config, pace: Pace) -> Result<(), StartError> {
-    let (times, profile) = (&config.times, config.profile.name());
+    let times = &config.times;
+    let profile = config.profile.name();
     let allowed = times.delay_allowed();
     let error = match pace.refused {
         Some(why) => StartError::NoRealtime { profile, detect_ms: times.detect().as_millis(), why },

@@ -143,7 +143,8 @@ impl Effects {
             return Err(refusal(ErrorKind::Busy, what, "wait until that has finished"));
         }
         let remote = self.helper(with.as_deref())?;
-        let (me, naming) = (self.config.name_of(self.config.me).to_owned(), self.naming());
+        let me = self.config.name_of(self.config.me).to_owned();
+        let naming = self.naming();
         let done = self.jobs.clone();
         let known = known.filter(|_| kept == Kept::Same);
         let wanted = DiskToProve { name, spec, exclusion, known };
@@ -292,7 +293,8 @@ impl Effects {
 
     /// The disks that this node sees, by a thread: the kernel may take its time over a dead one.
     pub(crate) fn scan_disks(&self, id: u64) -> Result<Option<Input>, ErrorReply> {
-        let (done, witness) = (self.jobs.clone(), self.witness.place());
+        let done = self.jobs.clone();
+        let witness = self.witness.place();
         thread::Builder::new()
             .name("wolfpack-scan".into())
             .spawn(move || {

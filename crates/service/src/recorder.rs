@@ -94,7 +94,8 @@ impl Recorder {
         let waiting = Arc::<AtomicUsize>::default();
         let (queue, inbox) = bounded(QUEUE);
         let (end, over) = bounded(0);
-        let (directory, count) = (state_dir.join("flight"), Arc::clone(&waiting));
+        let directory = state_dir.join("flight");
+        let count = Arc::clone(&waiting);
         let thread = thread::Builder::new().name("wolfpack-flight".into()).spawn(move || {
             // Dropped, and so told, at the end of this thread.
             let _end: Sender<()> = end;

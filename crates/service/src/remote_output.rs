@@ -20,7 +20,8 @@ impl Effects {
         name: &str,
         node: Option<&str>,
     ) -> Result<Option<Input>, ErrorReply> {
-        let (database, me) = (core.database(), self.config.me);
+        let database = core.database();
+        let me = self.config.me;
         let named = database.resource_by_name(name).map_err(|e| refused(&e))?;
         let node = node
             .map(|node| database.node_by_name(node).map(|node| node.id))
@@ -34,8 +35,8 @@ impl Effects {
             database.resource_by_name(&instances::name(name, &database.node_name(node))).ok()
         };
         let found = nodes.into_iter().find_map(instance).unwrap_or(named);
-        let (node, resource) =
-            (node.or_else(|| database.owner_of(found)).unwrap_or(me), found.name.clone());
+        let node = node.or_else(|| database.owner_of(found)).unwrap_or(me);
+        let resource = found.name.clone();
         if node == me {
             return Ok(Some(of_this_node(id, resource)));
         }

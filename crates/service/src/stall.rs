@@ -33,7 +33,8 @@ pub(crate) struct Stalls {
 impl Stalls {
     /// Starts the thread; it ends with the service.
     pub(crate) fn start(state_dir: &Path) -> io::Result<Self> {
-        let (last_quick_write, path) = (Arc::new(Mutex::new(boottime())), state_dir.join("probe"));
+        let last_quick_write = Arc::new(Mutex::new(boottime()));
+        let path = state_dir.join("probe");
         let last = Arc::clone(&last_quick_write);
         thread::Builder::new().name("stall".into()).stack_size(128 << 10).spawn(move || {
             loop {

@@ -34,9 +34,10 @@ pub(crate) fn start(me: NodeId, calls: Post<ApiCall>) -> io::Result<()> {
             let Some(Reply::Nodes { nodes }) = ask(&calls, Request::NodeStatus)? else { continue };
             let own = nodes.iter().find(|node| node.id == me.get());
             let capacity = own.and_then(|node| node.policy.get("capacity"));
-            short = match capacity.is_some_and(|capacity| capacity != "any") {
-                true => short_of(&short, |file| fs::read_to_string(file).ok()),
-                false => Vec::new(),
+            short = if capacity.is_some_and(|capacity| capacity != "any") {
+                short_of(&short, |file| fs::read_to_string(file).ok())
+            } else {
+                Vec::new()
             };
             keep(&calls, me, SHORT_OF, short.clone())?;
         }

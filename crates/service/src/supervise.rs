@@ -123,9 +123,11 @@ impl Supervision {
             // Monitors cannot go round during a hold, or while the whole machine stands still.
             let judges = !self.held && now.since(self.look) < LOOK;
             self.look = now + LOOK;
-            for (&number, watched) in self.monitors.iter_mut().filter(|_| judges) {
-                if let Err(e) = end_if_silent(effects, number, watched, now) {
-                    return lost(e);
+            if judges {
+                for (&number, watched) in self.monitors.iter_mut() {
+                    if let Err(e) = end_if_silent(effects, number, watched, now) {
+                        return lost(e);
+                    }
                 }
             }
         }

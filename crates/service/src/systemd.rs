@@ -81,7 +81,8 @@ impl Chain {
         if !core_turned {
             return Some("the main loop does not respond".into());
         }
-        let (driver, store) = (self.driver.silent_for(), self.store.busy_for());
+        let driver = self.driver.silent_for();
+        let store = self.store.busy_for();
         if driver > self.patience {
             return Some(format!(
                 "the network driver has not responded for {} ms",

@@ -273,7 +273,8 @@ fn say_farewell(place: &WitnessPlace, view: &View) -> Result<(), Farewell> {
     let thread = RegisterThread::start(Some(place.clone()), notify)
         .map_err(|e| Farewell::Failed(e.to_string()))?;
     let snapshot = Snapshot::default();
-    let (ballot, members) = (view.ballot, view.members.clone());
+    let ballot = view.ballot;
+    let members = view.members.clone();
     let commands = [
         RegisterCommand::Promise { id: 1, pace: Pace::Usual, yields_above: None, ballot, members },
         RegisterCommand::Accept { id: 2, view: view.clone(), snapshot, entries: Vec::new() },
@@ -364,7 +365,8 @@ fn answers_in_time(job: &Job, naming: &Naming) -> Result<(), ErrorReply> {
     if took <= job.answer {
         return Ok(());
     }
-    let (took, most) = (took.as_millis(), job.answer.as_millis());
+    let took = took.as_millis();
+    let most = job.answer.as_millis();
     Err(ErrorReply::new(
         ErrorKind::Invalid,
         format!(

@@ -64,7 +64,8 @@ impl Effects {
             return;
         };
         let mut standby = self.call(Subject::Witness, who.node);
-        let (defence, calls) = (self.witness.defence(), self.calls.clone());
+        let defence = self.witness.defence();
+        let calls = self.calls.clone();
         // Later than this, the suspended renewal would count as failed.
         let longest = self.config.times.command_timeout * 4 / 5;
         let work = move || {
@@ -97,18 +98,20 @@ fn trial(
     };
     let is_open = matches!(standby.ask(ProofStep::Open { spec, id: None }), ProofAnswer::Opened(_));
     let mut result = None;
-    for _ in (0..TRIES).filter(|_| is_open) {
-        let begun = boottime();
-        let rest = (witness.exclusion == Exclusion::Reserve).then(|| defence.rest(longest));
-        thread::sleep(LAST_RENEWAL);
-        let outcome = take_witness(witness.exclusion, standby);
-        let was_undefended = rest.is_none() || boottime().since(begun) < longest;
-        drop(rest);
-        result = (outcome.is_ok() || was_undefended).then_some(outcome);
-        if !matches!(result, Some(Err(_))) {
-            break;
+    if is_open {
+        for _ in (0..TRIES) {
+            let begun = boottime();
+            let rest = (witness.exclusion == Exclusion::Reserve).then(|| defence.rest(longest));
+            thread::sleep(LAST_RENEWAL);
+            let outcome = take_witness(witness.exclusion, standby);
+            let was_undefended = rest.is_none() || boottime().since(begun) < longest;
+            drop(rest);
+            result = (outcome.is_ok() || was_undefended).then_some(outcome);
+            if !matches!(result, Some(Err(_))) {
+                break;
+            }
+            thread::sleep(BETWEEN_TRIES);
         }
-        thread::sleep(BETWEEN_TRIES);
     }
     standby.ask(ProofStep::Close);
     result

@@ -98,7 +98,8 @@ impl Addresses {
         let owner = self.owner()?;
         // The kernel counts from when it hears the request, so one that has waited is corrected.
         for is_last in [false, false, true] {
-            let (asked, left) = (boottime(), remaining());
+            let asked = boottime();
+            let left = remaining();
             if is_last && left.is_some() {
                 break;
             }

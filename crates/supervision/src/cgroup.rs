@@ -255,7 +255,8 @@ impl Cgroup {
     fn first_version(&self, controller: &str) -> Option<PathBuf> {
         let mount = Path::new("/sys/fs/cgroup").join(controller);
         let mut names = self.path.iter().rev().take(2);
-        let (own, base) = (names.next()?.to_str()?, names.next()?.to_str()?);
+        let own = names.next()?.to_str()?;
+        let base = names.next()?.to_str()?;
         mount.join("cgroup.procs").exists().then(|| mount.join(format!("{base}-{own}")))
     }
 

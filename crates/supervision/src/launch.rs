@@ -85,7 +85,8 @@ pub fn start(
         cpu: properties.cpu_max,
         pids: properties.pids_max,
     };
-    let (mut home, mut told) = (Home::default(), None);
+    let mut home = Home::default();
+    let mut told = None;
     match cgroup {
         Some(cgroup) => {
             let failed = |e: io::Error| Fault::of(&e).while_doing("opening its cgroup");

@@ -384,7 +384,8 @@ impl Ledger {
     /// The directory cannot be read.
     pub fn all(&self) -> Result<(Vec<Entry>, Vec<LedgerError>), LedgerError> {
         let fail = |source| LedgerError::Io { act: "read", path: self.dir.clone(), source };
-        let (mut entries, mut errors) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut errors = Vec::new();
         for file in fs::read_dir(&self.dir).map_err(fail)? {
             let path = file.map_err(fail)?.path();
             let named = |p: &Path| Guid::parse(p.file_stem()?.to_str()?);

@@ -33,7 +33,8 @@ pub fn pidfd_open(pid: i32) -> io::Result<OwnedFd> {
 /// # Errors
 /// It is gone (`ESRCH`), or may not be signalled.
 pub fn pidfd_send_signal(fd: BorrowedFd<'_>, signal: Signal) -> io::Result<()> {
-    let (raw, signal) = (fd.as_raw_fd(), signal as i32);
+    let raw = fd.as_raw_fd();
+    let signal = signal as i32;
     let no_info = std::ptr::null::<libc::siginfo_t>();
     // SAFETY: a valid descriptor, a signal number, no siginfo (the kernel fills it in), no flags.
     let result = unsafe { libc::syscall(libc::SYS_pidfd_send_signal, raw, signal, no_info, 0) };
@@ -95,7 +96,9 @@ pub(crate) struct Home {
 /// with its monitor: a monitor that crashes must not take the application with it.
 pub(crate) fn prepare_application(command: &mut Command, home: &Home, sandbox: Sandbox) {
     let procs: Vec<RawFd> = home.others.iter().map(AsRawFd::as_raw_fd).collect();
-    let (own, brand, tag) = (home.cgroup.as_ref(), home.brand, home.tag);
+    let own = home.cgroup.as_ref();
+    let brand = home.brand;
+    let tag = home.tag;
     let own = own.map(|(d, p, t)| (d.as_raw_fd(), p.as_raw_fd(), t.as_raw_fd()));
     let between = move || {
         // SAFETY: setsid and all that follows are async-signal-safe; nothing is allocated.
@@ -181,12 +184,14 @@ impl Sandbox {
                 checked(libc::unshare(libc::CLONE_NEWNS))?;
                 // What is mounted later (a disk of the group) is seen; what is mounted here is not.
                 let flags = libc::MS_REC | libc::MS_SLAVE;
-                let (none, nothing) = (std::ptr::null(), std::ptr::null());
+                let none = std::ptr::null();
+                let nothing = std::ptr::null();
                 checked(libc::mount(none, c"/".as_ptr(), none, flags, nothing))?;
             }
             if self.private_tmp {
                 for path in [c"/tmp", c"/var/tmp"] {
-                    let (tmpfs, flags) = (c"tmpfs".as_ptr(), libc::MS_NOSUID | libc::MS_NODEV);
+                    let tmpfs = c"tmpfs".as_ptr();
+                    let flags = libc::MS_NOSUID | libc::MS_NODEV;
                     let mode = c"mode=1777".as_ptr().cast();
                     checked(libc::mount(tmpfs, path.as_ptr(), tmpfs, flags, mode))?;
                 }
@@ -218,7 +223,8 @@ unsafe fn read_only(path: &std::ffi::CStr) -> io::Result<()> {
     const MOUNT_ATTR_RDONLY: u64 = 1;
     // SAFETY: static strings; the structure is of this frame, with its size given.
     unsafe {
-        let (none, nothing) = (std::ptr::null(), std::ptr::null());
+        let none = std::ptr::null();
+        let nothing = std::ptr::null();
         let flags = libc::MS_BIND | libc::MS_REC;
         if libc::mount(path.as_ptr(), path.as_ptr(), none, flags, nothing) != 0 {
             let e = io::Error::last_os_error();

@@ -194,7 +194,8 @@ impl Unit {
         let asked = bus::ask(async |bus| {
             let mut all: HashMap<String, OwnedVariant> = HashMap::new();
             for interface in [UNIT, interface(&self.name)] {
-                let (path, method) = (&self.path, "GetAll");
+                let path = &self.path;
+                let method = "GetAll";
                 let answer = bus
                     .call_method(Some(SYSTEMD), path, Some(PROPERTIES), method, &interface)
                     .await?;
@@ -209,7 +210,8 @@ impl Unit {
     /// systemd does not answer.
     pub fn is_active(&self) -> Result<bool, Fault> {
         let asked = bus::ask(async |bus| {
-            let (path, body) = (&self.path, (UNIT, "ActiveState"));
+            let path = &self.path;
+            let body = (UNIT, "ActiveState");
             let answer =
                 bus.call_method(Some(SYSTEMD), path, Some(PROPERTIES), "Get", &body).await?;
             answer.body().deserialize::<OwnedVariant>()

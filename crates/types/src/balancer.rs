@@ -83,14 +83,15 @@ pub fn endpoint(text: &str, port: u16) -> Result<SocketAddr, String> {
         )
     })?;
     let ip = place.ip();
-    match ip.is_unspecified()
+    if ip.is_unspecified()
         || ip.is_multicast()
         || ip.is_loopback()
         || place.port() == 0
         || text.contains('%')
     {
-        true => Err(format!("no server can be reached at {text}")),
-        false => Ok(place),
+        Err(format!("no server can be reached at {text}"))
+    } else {
+        Ok(place)
     }
 }
 

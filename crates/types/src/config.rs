@@ -670,8 +670,13 @@ fn fence_agent(key: &str, file: &FileFence) -> Result<FenceAgent, ConfigError> {
             return Err(bad(key, format!("timeout_ms: {ms} is outside 100 to 600000")));
         }
     };
-    let (action, secrets) = (file.action, file.secrets.clone());
-    Ok(FenceAgent { agent: agent.clone(), action, options, secrets, timeout })
+    Ok(FenceAgent {
+        agent: agent.clone(),
+        action: file.action,
+        options,
+        secrets: file.secrets.clone(),
+        timeout,
+    })
 }
 
 /// Bytes that the recorder's files may have.

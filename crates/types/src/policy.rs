@@ -208,7 +208,10 @@ impl Losses {
     /// For how many more milliseconds the node is avoided, if it is.
     #[must_use]
     pub fn avoided_ms(&self, wall_ms: u64) -> Option<u64> {
-        let (_, last) = self.0.last().filter(|_| self.are_too_many(wall_ms))?;
+        let (_, last) = self.0.last()?;
+        if !self.are_too_many(wall_ms) {
+            return None;
+        }
         Some(last.saturating_add(QUARANTINE_MS).saturating_sub(wall_ms))
     }
 }

@@ -23,7 +23,7 @@ pub fn utf16(bytes: &[u8]) -> Option<String> {
     };
     let (units, rest) = bytes.as_chunks::<2>();
     let units: Vec<u16> = units.iter().map(|&two| unit(two)).collect();
-    String::from_utf16(&units).ok().filter(|_| rest.is_empty())
+    if rest.is_empty() { String::from_utf16(&units).ok() } else { None }
 }
 
 /// Without the mark that some editors put before a text, the carriage returns of others, and blanks at the end.

@@ -260,8 +260,11 @@ impl Refusal {
     /// A failed precondition on a secret, which quotes neither value.
     #[must_use]
     pub fn other_secret(what: String) -> Self {
-        let (wanted, found) = ("another value".into(), crate::secrets::HIDDEN.into());
-        Self::Precondition { what, wanted, found }
+        Self::Precondition {
+            what,
+            wanted: "another value".into(),
+            found: crate::secrets::HIDDEN.into(),
+        }
     }
 }
 

@@ -81,7 +81,8 @@ impl VersionRange {
     /// the ranges is no range.
     #[must_use]
     pub fn common(self, other: Self) -> Option<u16> {
-        let (min, max) = (self.min.max(other.min), self.max.min(other.max));
+        let min = self.min.max(other.min);
+        let max = self.max.min(other.max);
         (min <= max && self.min <= self.max && other.min <= other.max).then_some(max)
     }
 }

@@ -59,7 +59,9 @@ impl Shared {
             if !self.callers.begin(&key) {
                 continue;
             }
-            let (shared, register, mine) = (Arc::clone(self), Arc::clone(register), key.clone());
+            let shared = Arc::clone(self);
+            let register = Arc::clone(register);
+            let mine = key.clone();
             let call = move || {
                 shared.call(&register, &mine.1);
                 shared.callers.end(&mine);

@@ -74,7 +74,8 @@ pub fn is_on_this_machine() -> bool {
 
 /// Connects to the witness, and agrees on keys with it. Only the connection that wins opens a session.
 fn reach(line: &Line, key: Key, patience: Duration) -> io::Result<Option<Link>> {
-    let (last, secret) = (seen::with(key, |seen| seen.address), line.secret.clone());
+    let last = seen::with(key, |seen| seen.address);
+    let secret = line.secret.clone();
     let greet = move |stream, left| Link::call(stream, &secret, left);
     let (link, address) = dial((&line.host, line.port), last, patience, greet)?;
     if link.is_some() {
@@ -109,9 +110,10 @@ impl Session {
         let lost = |e: io::Error| Failure::Unreachable(e.to_string());
         let Caller { cluster, node, purpose } = *caller;
         let key = (token_name(&line.secret), node);
-        let link = match line.calls() {
-            true => receive_call(line, key, patience / 2),
-            false => reach(line, key, patience),
+        let link = if line.calls() {
+            receive_call(line, key, patience / 2)
+        } else {
+            reach(line, key, patience)
         };
         let mut link = link.map_err(lost)?.ok_or_else(|| {
             Failure::Refused(

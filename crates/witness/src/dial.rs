@@ -108,7 +108,8 @@ fn race<T: Send + 'static>(
     let mut failure = io::Error::from(ErrorKind::TimedOut);
     while !left().is_zero() {
         if let Some(address) = due.pop_front() {
-            let (tell, greet) = (tell.clone(), greet.clone());
+            let tell = tell.clone();
+            let greet = greet.clone();
             let attempt = move || {
                 let result = connect(address, left()).and_then(|stream| greet(stream, left()));
                 // Another attempt may have won.

@@ -70,7 +70,8 @@ pub(crate) fn write_all(mut stream: &TcpStream, mut bytes: &[u8], end: Instant) 
 }
 
 fn read<const N: usize>(mut stream: &TcpStream, end: Instant) -> io::Result<[u8; N]> {
-    let (mut bytes, mut from) = ([0; N], 0);
+    let mut bytes = [0; N];
+    let mut from = 0;
     while from < N {
         stream.set_read_timeout(Some(left(end)?))?;
         match stream.read(&mut bytes[from..]) {
@@ -84,7 +85,8 @@ fn read<const N: usize>(mut stream: &TcpStream, end: Instant) -> io::Result<[u8;
 }
 
 fn caller(end: End, secret: &TokenSecret) -> io::Result<Caller> {
-    let (mut fresh, mut key) = (Fresh::new([0; 48]), Zeroizing::new([0; 32]));
+    let mut fresh = Fresh::new([0; 48]);
+    let mut key = Zeroizing::new([0; 32]);
     getrandom::fill(fresh.as_mut_slice()).map_err(io::Error::other)?;
     getrandom::fill(key.as_mut_slice()).map_err(io::Error::other)?;
     Ok(Caller::new(end, secret, NodeKey::from_bytes(*key), &fresh))
@@ -123,7 +125,8 @@ impl Link {
         if magic != MAGIC {
             return Err(wrong("no node speaks there"));
         }
-        let (name, theirs) = (read(&stream, end)?, read(&stream, end)?);
+        let name = read(&stream, end)?;
+        let theirs = read(&stream, end)?;
         let Some((whose, secret)) = find(name) else {
             write_all(&stream, &[UNKNOWN], end)?;
             return Ok(None);

@@ -175,9 +175,10 @@ impl Memory {
 
     fn compare(&self, node: NodeId, mark: Mark) -> Knows {
         let Record { now, last, former, .. } = &self.record;
-        let end = match mark.term == now.term {
-            true => Some(now.writes),
-            false => former.iter().find(|end| end.term == mark.term).map(|end| end.writes),
+        let end = if mark.term == now.term {
+            Some(now.writes)
+        } else {
+            former.iter().find(|end| end.term == mark.term).map(|end| end.writes)
         };
         // The last write may have been carried out without an answer that its node received.
         let but_its_own = *last == Some(node) && mark.writes + 1 == now.writes;
@@ -220,7 +221,9 @@ impl Memory {
             bytes = rest;
             Some(u64::from_le_bytes(*first))
         };
-        let (term, writes, writers) = (number()?, number()?, number()?);
+        let term = number()?;
+        let writes = number()?;
+        let writers = number()?;
         let ([last, loss, count], rest) = bytes.split_first_chunk::<3>()?;
         bytes = rest;
         let last = if *last == 0 { None } else { Some(NodeId::new(*last).ok()?) };
@@ -238,8 +241,10 @@ impl Memory {
             let (term, rest) = bytes.split_first_chunk::<8>()?;
             let (writes, rest) = rest.split_first_chunk::<8>()?;
             bytes = rest;
-            let (term, writes) = (u64::from_le_bytes(*term), u64::from_le_bytes(*writes));
-            former.push(Mark { term, writes });
+            former.push(Mark {
+                term: u64::from_le_bytes(*term),
+                writes: u64::from_le_bytes(*writes),
+            });
         }
         let record = Record { now: Mark { term, writes }, last, writers, former, loss };
         Some(Self { record, served: false, heard: 0 })

@@ -118,8 +118,13 @@ fn answer_of(trouble: Trouble) -> Answer {
 impl Register {
     pub(crate) fn new(name: String, store: Store) -> Self {
         let secret = store.secret.clone();
-        let (sessions, work) = (BTreeMap::new(), Work::default());
-        let mut inner = Inner { store, sessions, work, removed: false, full: false };
+        let mut inner = Inner {
+            store,
+            sessions: BTreeMap::new(),
+            work: Work::default(),
+            removed: false,
+            full: false,
+        };
         inner.keep_room(&name);
         Self { name, token: token_name(&secret), secret, inner: Mutex::new(inner) }
     }

@@ -49,7 +49,8 @@ impl Registers {
     /// # Errors
     /// The directory cannot be read.
     pub(crate) fn open(directory: PathBuf) -> io::Result<Self> {
-        let (mut all, mut damaged) = (BTreeMap::new(), Vec::new());
+        let mut all = BTreeMap::new();
+        let mut damaged = Vec::new();
         for entry in fs::read_dir(&directory)? {
             let path = entry?.path();
             let name = path.file_stem().and_then(|name| name.to_str()).unwrap_or_default();
@@ -102,7 +103,8 @@ impl Registers {
             ));
         }
         if !SIZES_MIB.contains(&mib) {
-            let (least, most) = (SIZES_MIB.start(), SIZES_MIB.end());
+            let least = SIZES_MIB.start();
+            let most = SIZES_MIB.end();
             return Err(format!("{mib} MiB: the size must be {least} to {most} MiB"));
         }
         check_calls(&calls)?;

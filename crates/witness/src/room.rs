@@ -40,7 +40,8 @@ impl Room {
 
 /// Returns the bytes that the disk lacks. A file system that cannot allocate must have them free.
 fn allocate(file: &File) -> io::Result<u64> {
-    let (about, disk) = (file.metadata()?, fstatvfs(file)?);
+    let about = file.metadata()?;
+    let disk = fstatvfs(file)?;
     let free = disk.blocks_available().saturating_mul(disk.fragment_size());
     let holes = about.len().saturating_sub(about.blocks() * 512);
     let copies = fstatfs(file)?.filesystem_type() == BTRFS_SUPER_MAGIC;

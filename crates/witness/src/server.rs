@@ -107,7 +107,8 @@ impl Server {
         for register in shared.registers.all() {
             shared.call_nodes(&register)?;
         }
-        let (mine, ears) = (Arc::clone(&shared), listener.try_clone()?);
+        let mine = Arc::clone(&shared);
+        let ears = listener.try_clone()?;
         let listen = move || accept(&mine, &ears);
         let thread = Some(thread::Builder::new().name("listen".into()).spawn(listen)?);
         Ok(Self { shared, listener, thread, address })

@@ -114,10 +114,21 @@ impl Store {
         options.read(true).write(true).create(true).truncate(true).mode(0o600);
         let file = options.open(&new)?;
         file.set_len((FIRST_BLOCK + blocks) * BLOCK as u64)?;
-        let (home, memory) = (home(&file)?, Memory::new(term));
-        let (sequence, cluster, broken, room) = (0, None, None, Room::default());
-        let mut store =
-            Self { file, home, sequence, secret, cluster, blocks, memory, calls, broken, room };
+        let home = home(&file)?;
+        let memory = Memory::new(term);
+        let room = Room::default();
+        let mut store = Self {
+            file,
+            home,
+            sequence: 0,
+            secret,
+            cluster: None,
+            blocks,
+            memory,
+            calls,
+            broken: None,
+            room,
+        };
         // Also where the file system cannot allocate, these blocks have their room.
         store.file.write_all_at(&[0; 4 * BLOCK], 0)?;
         store.put_head(Written::default())?;
@@ -149,8 +160,18 @@ impl Store {
         if home != known {
             memory.lose(Loss::Copied);
         }
-        let (broken, room) = (None, Room::default());
-        Ok(Self { file, home, sequence, secret, cluster, blocks, memory, calls, broken, room })
+        Ok(Self {
+            file,
+            home,
+            sequence,
+            secret,
+            cluster,
+            blocks,
+            memory,
+            calls,
+            broken: None,
+            room: Room::default(),
+        })
     }
 
     /// Allocates its blocks, and returns how many bytes the disk lacks for that.

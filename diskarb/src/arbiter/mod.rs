@@ -291,7 +291,7 @@ impl Arbiter {
     /// When to call again at the latest; none while a command is in flight.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Instant> {
-        self.common.next.filter(|_| self.common.flight.is_none())
+        if self.common.flight.is_none() { self.common.next } else { None }
     }
 
     /// Whether the disk is held, as far as is known.

@@ -259,7 +259,8 @@ impl Persistent {
             common.outputs.push_back(Output::Gate(Flow::Hold));
             return;
         }
-        let (new, aptpl) = (common.key.0, self.aptpl);
+        let new = common.key.0;
+        let aptpl = self.aptpl;
         let change = if self.ignore {
             PrOut::RegisterIgnore { new, aptpl }
         } else {
@@ -393,8 +394,11 @@ impl Persistent {
     fn preempt_next(&mut self, common: &mut Common) {
         match self.victims.pop_first() {
             Some(victim) => {
-                let (key, abort) = (common.key.0, self.abort);
-                self.tell(common, Step::Preempt, PrOut::Preempt { key, victim: victim.0, abort });
+                self.tell(
+                    common,
+                    Step::Preempt,
+                    PrOut::Preempt { key: common.key.0, victim: victim.0, abort: self.abort },
+                );
             }
             None => self.ask(common, Step::VerifyKeys, PrIn::Keys),
         }
@@ -521,8 +525,12 @@ impl Persistent {
         }
         let due = self.checked.is_none_or(|at| now.since(at) > CHECK_EVERY);
         if due || self.paths || self.quiet || std::mem::take(&mut common.attention) {
-            let (old, aptpl) = (common.key.0, self.aptpl);
-            return self.tell(common, Step::Check, PrOut::Register { old, new: old, aptpl });
+            let old = common.key.0;
+            return self.tell(
+                common,
+                Step::Check,
+                PrOut::Register { old, new: old, aptpl: self.aptpl },
+            );
         }
         common.held(now);
     }

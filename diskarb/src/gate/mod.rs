@@ -132,9 +132,10 @@ impl Gate {
         if let Err(e) = opened {
             // What cannot be removed lets nothing pass: it has no table.
             let _ = control.remove(&gate.name, true);
-            return Err(match busy(&e) {
-                true => GateError::InUse { disk: disk.to_owned(), by: devices::users(raw) },
-                false => e,
+            return Err(if busy(&e) {
+                GateError::InUse { disk: disk.to_owned(), by: devices::users(raw) }
+            } else {
+                e
             });
         }
         devices::link(&gate.name, number);
@@ -181,7 +182,8 @@ impl Gate {
     /// # Errors
     /// The name is taken, the part is outside the disk, or the kernel refuses.
     pub fn add_partition(&self, number: u8, first: u64, sectors: u64) -> Result<(), GateError> {
-        let (control, name) = (Control::open()?, self.partition_name(number));
+        let control = Control::open()?;
+        let name = self.partition_name(number);
         let device = control.create(&name, &format!("{PART_UUID_PREFIX}{number}-{}", self.uuid))?;
         let table = Table::Part(self.number, first);
         let made = control.load(&name, &table, sectors).and_then(|()| control.resume(&name, 0));

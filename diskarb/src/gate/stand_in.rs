@@ -62,7 +62,8 @@ pub fn remove(owner: &str) -> Result<(), GateError> {
     if !possible() {
         return Ok(());
     }
-    let (control, prefix) = (Control::open()?, format!("guest-{owner}-"));
+    let control = Control::open()?;
+    let prefix = format!("guest-{owner}-");
     let mut own = control.list()?.into_iter().filter(|name| name.starts_with(&prefix));
     own.try_for_each(|name| {
         control.status(&name)?.map_or(Ok(()), |header| remove_above(header.number))

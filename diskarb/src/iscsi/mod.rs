@@ -129,8 +129,11 @@ impl IscsiDevice {
                     });
                 }
                 other => {
-                    let (what, why) = ("REPORT LUNS", sense::words(&other));
-                    return Err(OpenError::Command { disk, what, why });
+                    return Err(OpenError::Command {
+                        disk,
+                        what: "REPORT LUNS",
+                        why: sense::words(&other),
+                    });
                 }
             }
         }
@@ -215,7 +218,8 @@ impl IscsiDevice {
         let field = |from: usize, to: usize| text(inquiry.get(from..to).unwrap_or_default());
         let serial = self.page(0x80, until)?;
         let page = self.page(0x83, until)?;
-        let (vendor, product) = (field(8, 16), field(16, 32));
+        let vendor = field(8, 16);
+        let product = field(16, 32);
         let identity = Identity {
             id: parse_id(&page, &serial, (&vendor, &product)),
             vendor,
@@ -252,10 +256,11 @@ impl IscsiDevice {
             {
                 Ok(Vec::new())
             }
-            other => {
-                let (disk, why) = (self.name.clone(), sense::words(&other));
-                Err(OpenError::Command { disk, what: "INQUIRY", why })
-            }
+            other => Err(OpenError::Command {
+                disk: self.name.clone(),
+                what: "INQUIRY",
+                why: sense::words(&other),
+            }),
         }
     }
 
@@ -302,7 +307,8 @@ impl ScsiDevice for IscsiDevice {
             }
         }
         if let DiskOp::Write { lba, data } = op {
-            let (mut durable, size) = (self.durable, self.capacity.block_size);
+            let mut durable = self.durable;
+            let size = self.capacity.block_size;
             let end = durable.write(*lba, data, size, |cdb, out| self.send(cdb, out, until));
             self.durable = durable;
             return end;

@@ -228,7 +228,8 @@ impl Session {
         chap: Option<&Chap>,
     ) -> Result<Self, String> {
         let text = |s: &str| CString::new(s).map_err(|_| "a name has a zero byte".to_owned());
-        let (initiator, target) = (text(initiator)?, text(target)?);
+        let initiator = text(initiator)?;
+        let target = text(target)?;
         let (user, secret) = chap.map_or((NO_USER, NO_USER), |chap| (&chap.user, &chap.secret));
         let data_offset = find_task_layout()?;
         // SAFETY: the name is a valid string, which libiscsi copies.
@@ -505,9 +506,10 @@ impl Session {
         let text = text.trim();
         // After the login the text is that of an earlier command, or names the library's internals.
         let is_stale = self.mailbox.logged_in.get() == Some(STATUS_GOOD);
-        match text.is_empty() || is_stale || text.contains("reconnect") {
-            true => "the connection was refused or closed".to_owned(),
-            false => text.to_owned(),
+        if text.is_empty() || is_stale || text.contains("reconnect") {
+            "the connection was refused or closed".to_owned()
+        } else {
+            text.to_owned()
         }
     }
 }

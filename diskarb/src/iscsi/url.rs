@@ -25,7 +25,9 @@ impl Url {
             return Err(PASSWORD_ELSEWHERE.into());
         }
         let mut parts = rest.split('/');
-        let (portal, target, lun) = (parts.next(), parts.next(), parts.next());
+        let portal = parts.next();
+        let target = parts.next();
+        let lun = parts.next();
         let (Some(portal), Some(target), Some(lun), None) = (portal, target, lun, parts.next())
         else {
             return Err("it does not have the three parts host:port, target, lun".into());

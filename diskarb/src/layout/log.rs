@@ -151,8 +151,15 @@ pub(crate) struct LogReader {
 impl LogReader {
     /// For the slot at `at` with this `bal` and `last_seq`.
     pub(crate) fn new(layout: Layout, at: Station, ballot: Ballot, last: Seq) -> Self {
-        let (heads, failed) = ([None, None], Vec::new());
-        Self { layout, at, ballot, last, heads, failed, phase: Phase::Head(0) }
+        Self {
+            layout,
+            at,
+            ballot,
+            last,
+            heads: [None, None],
+            failed: Vec::new(),
+            phase: Phase::Head(0),
+        }
     }
 
     /// The first read.
@@ -249,7 +256,8 @@ impl LogReader {
         let Phase::Content { head, area, data } = &mut self.phase else {
             unreachable!("content is judged in its phase only")
         };
-        let (head, area) = (*head, *area);
+        let head = *head;
+        let area = *area;
         data.truncate(head.length as usize);
         if checksum(&[data]) != head.crc {
             return self.fail(area, format!("checkpoint {area} is torn"));
@@ -277,7 +285,10 @@ impl LogReader {
 
     /// Takes whole records from what has been read, and asks for more while `last` is not reached.
     fn replay(&mut self) -> ReadStep {
-        let (layout, last, ballot, at) = (self.layout, self.last, self.ballot, self.at);
+        let layout = self.layout;
+        let last = self.last;
+        let ballot = self.ballot;
+        let at = self.at;
         let Phase::Ring { log, data, next } = &mut self.phase else {
             unreachable!("records are replayed in their phase only")
         };
@@ -311,8 +322,8 @@ impl LogReader {
         // Beyond `last`: written, but never taken by the slot.
         log.entries.retain(|e| e.seq <= last);
         if log.snapshot.seq > last {
-            let (area, why) =
-                (log.area, format!("its snapshot is already at {}", log.snapshot.seq));
+            let area = log.area;
+            let why = format!("its snapshot is already at {}", log.snapshot.seq);
             return self.fail(area, why);
         }
         ReadStep::Done(Box::new(log.clone()))

@@ -231,8 +231,10 @@ impl Layout {
             checkpoint: match bounded("checkpoint blocks", 40, most_blocks)? {
                 n if n > SMALLEST / block_size + Self::overhead(cluster) => n,
                 n => {
-                    let (what, value) = ("checkpoint blocks", u64::from(n));
-                    return Err(SuperblockError::Impossible { what, value });
+                    return Err(SuperblockError::Impossible {
+                        what: "checkpoint blocks",
+                        value: u64::from(n),
+                    });
                 }
             },
             ring: bounded("ring blocks", 44, (64 << 20) / block_size)?,
@@ -285,7 +287,8 @@ impl Layout {
             let number = u8::try_from(lba - self.stations()).ok()?;
             return NodeId::new(number).ok().map(Piece::Key);
         }
-        let (at, size) = (lba - self.bodies_lba(), u64::from(self.body));
+        let at = lba - self.bodies_lba();
+        let size = u64::from(self.body);
         let index = at / size;
         if index >= self.stations() * 2 || !at.is_multiple_of(size) {
             return None;

@@ -82,7 +82,8 @@ impl Register {
 
     /// Decides what to carry over from the own slots, of both parities.
     pub(super) fn carry(&mut self) -> Outcome<()> {
-        let (me, layout) = (self.config.me, self.layout()?);
+        let me = self.config.me;
+        let layout = self.layout()?;
         self.own.log = None;
         let Some(job) = &mut self.job else { return Ok(()) };
         self.own.body_found(job.bodies.get(&self.own.station).copied());

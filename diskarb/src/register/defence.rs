@@ -40,7 +40,8 @@ impl Register {
         let newest = job.slots.values().max_by_key(|slot| (slot.bal, slot.inc));
         let rival = newest.filter(|slot| slot.bal > *own && !members.contains_key(&slot.node));
         let Some(slot) = rival else { return };
-        let (view, renewals) = (slot.bal, slot.renew);
+        let view = slot.bal;
+        let renewals = slot.renew;
         self.defence.take_if(|seen| (seen.view, seen.renewals) != (view, renewals));
         let seen = self.defence.get_or_insert(Defence { view, renewals, unchanged_since: now });
         let abandoned = seen.unchanged_since + wait;

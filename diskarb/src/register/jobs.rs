@@ -70,7 +70,9 @@ impl Register {
         let mut stages = VecDeque::new();
         match &command {
             RegisterCommand::Promise { yields_above, .. } => {
-                stages.extend(reserve.then_some(Stage::reserve(Try::Take)));
+                if reserve {
+                    stages.push_back(Stage::reserve(Try::Take));
+                }
                 stages.push_back(Stage::Prepare);
                 if yields_above.is_some() {
                     stages.extend([Stage::gather(), Stage::Yield]);
@@ -85,12 +87,16 @@ impl Register {
             }
             RegisterCommand::Renew { .. } => {
                 self.doubt.marks(now);
-                stages.extend(reserve.then_some(Stage::reserve(Try::Defend)));
+                if reserve {
+                    stages.push_back(Stage::reserve(Try::Defend));
+                }
                 stages.extend([Stage::Prepare, Stage::Settle { fully: false }, Stage::Change]);
             }
             RegisterCommand::Accept { .. } | RegisterCommand::Append { .. } => {
                 stages.extend([Stage::Admit, Stage::Trust, Stage::Settle { fully: true }]);
-                stages.extend((!self.config.views_only).then_some(Stage::WriteLog));
+                if !self.config.views_only {
+                    stages.push_back(Stage::WriteLog);
+                }
                 stages.push_back(Stage::Change);
             }
             RegisterCommand::ReadLog { .. } => {
@@ -103,7 +109,9 @@ impl Register {
                 ]);
             }
             RegisterCommand::Release { .. } => {
-                stages.extend(reserve.then_some(Stage::release()));
+                if reserve {
+                    stages.push_back(Stage::release());
+                }
                 stages.push_back(Stage::Judge);
             }
             RegisterCommand::Cancel => return,
@@ -179,7 +187,8 @@ impl Register {
                 (view.ballot, std::mem::take(snapshot), std::mem::take(entries))
             }
             RegisterCommand::Append { ballot, entries, .. } => {
-                let (ballot, entries) = (*ballot, std::mem::take(entries));
+                let ballot = *ballot;
+                let entries = std::mem::take(entries);
                 let Some(log) = &own.log else {
                     return Err(out_of_turn("under a view that the register did not accept"));
                 };
@@ -254,7 +263,8 @@ impl Register {
     /// The end of a job: what the slots that were read mean for it.
     pub(super) fn judge(&mut self, now: Instant) {
         let Some(job) = self.job.take() else { return };
-        let (id, slots) = (job.id, &job.slots);
+        let id = job.id;
+        let slots = &job.slots;
         let highest = slots.values().map(|s| s.mbal).max().unwrap_or_default();
         let outbid = |ballot: Ballot| {
             (highest > ballot).then_some(RegisterEvent::Failed {
@@ -281,7 +291,9 @@ impl Register {
             RegisterCommand::Renew { view, .. } => {
                 let mut excluded = excluded(&view, slots);
                 // Then it proves that the witness answers, and renews nothing.
-                excluded.extend(self.in_doubt(now).then_some(self.config.me));
+                if self.in_doubt(now) {
+                    excluded.insert(self.config.me);
+                }
                 RegisterEvent::Renewed { id, sent, excluded }
             }
             RegisterCommand::ReadLog { .. } => match job.log {

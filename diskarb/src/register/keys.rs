@@ -43,7 +43,8 @@ impl Register {
 
     /// The read of the key blocks of these nodes.
     pub(super) fn keys_op(&self, nodes: &Range<u32>) -> Outcome<Option<DiskOp>> {
-        let (first, blocks) = (u64::from(nodes.start), nodes.end - nodes.start);
+        let first = u64::from(nodes.start);
+        let blocks = nodes.end - nodes.start;
         let area = self.layout()?.key_area();
         Ok(area.map(|(lba, _)| DiskOp::Read { lba: lba + first, blocks }))
     }

@@ -254,7 +254,8 @@ impl Register {
     fn enter_immediate(&mut self, stage: Stage) -> Outcome<()> {
         match stage {
             Stage::Prepare if !self.own.ready => {
-                let (drain, gather) = (Stage::Drain, Stage::gather());
+                let drain = Stage::Drain;
+                let gather = Stage::gather();
                 self.first([Stage::Superblock, drain, Stage::KeepKey, gather, Stage::Carry]);
             }
             Stage::Prepare => self.first([Stage::Superblock, Stage::KeepKey]),

@@ -109,8 +109,10 @@ impl SgDevice {
             }
         }
         let field = |from: usize, to: usize| text(inquiry.get(from..to).unwrap_or_default());
-        let (serial, page) = (self.page(0x80)?, self.page(0x83)?);
-        let (vendor, product) = (field(8, 16), field(16, 32));
+        let serial = self.page(0x80)?;
+        let page = self.page(0x83)?;
+        let vendor = field(8, 16);
+        let product = field(16, 32);
         let identity = Identity {
             id: parse_id(&page, &serial, (&vendor, &product)),
             vendor,
@@ -134,10 +136,11 @@ impl SgDevice {
             {
                 Ok(Vec::new())
             }
-            other => {
-                let (disk, why) = (self.name.clone(), sense::words(&other));
-                Err(OpenError::Command { disk, what: "INQUIRY", why })
-            }
+            other => Err(OpenError::Command {
+                disk: self.name.clone(),
+                what: "INQUIRY",
+                why: sense::words(&other),
+            }),
         }
     }
 
@@ -231,7 +234,8 @@ impl ScsiDevice for SgDevice {
             }
         }
         if let DiskOp::Write { lba, data } = op {
-            let (mut durable, size) = (self.durable, self.capacity.block_size);
+            let mut durable = self.durable;
+            let size = self.capacity.block_size;
             let end = durable.write(*lba, data, size, |cdb, out| self.send(cdb, &out, deadline));
             self.durable = durable;
             return end;

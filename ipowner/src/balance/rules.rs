@@ -82,7 +82,8 @@ chain pick {{ {pick}; }}\n{chains}}}\n{forgotten}"
 
 /// Matches the connections that the balancer has translated.
 fn tracked(p: &BalancerProperties) -> String {
-    let ((ip, _), protocol) = (family(&p.addresses), if p.is_udp { "udp" } else { "tcp" });
+    let (ip, _) = family(&p.addresses);
+    let protocol = if p.is_udp { "udp" } else { "tcp" };
     format!(
         "meta l4proto {protocol} ct original {ip} daddr @addresses ct original proto-dst {} ct status dnat",
         p.port
@@ -96,7 +97,8 @@ pub(super) fn neighbours(
     servers: &Servers,
     own: &[Subnet],
 ) -> String {
-    let ((ip, _), tracked) = (family(&p.addresses), tracked(p));
+    let (ip, _) = family(&p.addresses);
+    let tracked = tracked(p);
     let subnets = BTreeSet::from_iter(
         servers
             .iter()
@@ -145,17 +147,16 @@ update @{s} {{ {flow} timeout 30s }}; drop; }}\n",
             set(s)
         )
     });
-    let (known, forget) = (
-        each(&|s, _| format!("{flow} @{s} goto {s}; ")),
-        each(&|s, _| format!("delete @{s} {{ {flow} }}; ")),
-    );
+    let known = each(&|s, _| format!("{flow} @{s} goto {s}; "));
+    let forget = each(&|s, _| format!("delete @{s} {{ {flow} }}; "));
     // A router's complaint about a large packet is for one of the servers.
     let too_big = if is_v6(&p.addresses) {
         "icmpv6 type packet-too-big"
     } else {
         "icmp type destination-unreachable icmp code frag-needed"
     };
-    let (closed, everyone) = (set("closed"), each(&|_, address| format!("dup to {address}; ")));
+    let closed = set("closed");
+    let everyone = each(&|_, address| format!("dup to {address}; "));
     format!(
         "{closed}{own}chain everyone {{ {everyone}}}
 chain opening {{ delete @closed {{ {flow} }}; {forget}goto pick; }}
@@ -169,8 +170,8 @@ chain incoming {{ type filter hook input priority 50; {ours} goto lookup
 
 pub(super) fn no_resets(address: IpAddr, port: u16) -> String {
     let (ip, kind) = family(&[address]);
-    let (table, element) =
-        (format!("{ip} wolfpack_spared"), format!("ports {{ {address} . {port} }}"));
+    let table = format!("{ip} wolfpack_spared");
+    let element = format!("ports {{ {address} . {port} }}");
     format!(
         "add table {table}\nflush table {table}\ntable {table} {{
 set ports {{ type {kind} . inet_service; timeout 1m; }}

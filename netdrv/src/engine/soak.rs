@@ -173,7 +173,8 @@ impl World {
             }
             // The cluster key is changed, step by step, on all nodes one after the other.
             66 => {
-                let (old, new) = (self.generation, self.generation + 1);
+                let old = self.generation;
+                let new = self.generation + 1;
                 self.generation = if new == 250 { 6 } else { new };
                 let step = |key: u8, also| first_key().changed([key; 32], also);
                 let steps =
@@ -422,8 +423,10 @@ fn sessions_and_streams_bear_everything_for_hours() {
         }
     }
     world.settle();
-    let (delivered, flown) = (world.delivered, world.flown);
-    let (restarts, sessions) = (world.restarts, world.names.len());
+    let delivered = world.delivered;
+    let flown = world.flown;
+    let restarts = world.restarts;
+    let sessions = world.names.len();
     println!("{delivered} messages, {flown} datagrams, {restarts} restarts, {sessions} sessions");
     // Three pairs of nodes have a session each at the beginning.
     assert!(delivered > 100 && restarts > 0 && sessions > 3, "it did test something");

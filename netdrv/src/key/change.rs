@@ -20,7 +20,8 @@ impl ClusterKey {
     /// of them has now.
     #[must_use]
     pub fn ways_to(&self, new: &SecretKey) -> Vec<Self> {
-        let (old, new) = (self.used().0, new.0);
+        let old = self.used().0;
+        let new = new.0;
         // Left by a change that was broken off: some may use the one, and some the other.
         let level = self.also.is_some().then(|| self.clone());
         let steps = [(old, Some(new)), (new, Some(old)), (new, None)];

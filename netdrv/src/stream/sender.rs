@@ -175,7 +175,8 @@ impl Sender {
         (flight.serial, flight.path, flight.state) = (how.serial, how.path, State::UnderWay);
         flight.resent = Some(how.now);
         flight.tries = flight.tries.saturating_add(1);
-        let (start, end) = (flight.start, flight.end);
+        let start = flight.start;
+        let end = flight.end;
         self.lost -= 1;
         self.lost_from = end;
         self.timer = self.timer.max(how.now);
@@ -184,7 +185,8 @@ impl Sender {
     }
 
     fn write_fresh(&mut self, out: &mut Vec<u8>, room: usize, how: Sending) -> bool {
-        let (start, limit) = (self.fresh, self.limit());
+        let start = self.fresh;
+        let limit = self.limit();
         let end = limit.min(start + room as u64);
         if start == end || end < limit && room < PIECE_MIN {
             return false;
@@ -192,7 +194,8 @@ impl Sender {
         if self.flights.is_empty() {
             self.timer = how.now;
         }
-        let (serial, path) = (how.serial, how.path);
+        let serial = how.serial;
+        let path = how.path;
         self.flights.push_back(Flight {
             start,
             end,
@@ -218,7 +221,8 @@ impl Sender {
                 break;
             }
             let within = |place: u64| usize::try_from(place - message.start).unwrap_or(usize::MAX);
-            let (from, to) = (within(place), within(end.min(message.end())));
+            let from = within(place);
+            let to = within(end.min(message.end()));
             out.extend_from_slice(&message.prefix[from.min(4)..to.min(4)]);
             out.extend_from_slice(&message.bytes[from.max(4) - 4..to.max(4) - 4]);
             place = message.end();

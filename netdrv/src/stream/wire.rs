@@ -171,7 +171,8 @@ impl<'a> Body<'a> {
         if usize::from(pairs) > RANGES_MAX {
             return Err(FormError::Truncated);
         }
-        let (mut end, mut held) = (place, Vec::new());
+        let mut end = place;
+        let mut held = Vec::new();
         for _ in 0..pairs {
             let gap = u64::from(u32::from_le_bytes(reader.array()?));
             let length = u64::from(u32::from_le_bytes(reader.array()?));

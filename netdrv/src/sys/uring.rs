@@ -102,8 +102,15 @@ impl Ring {
         // SAFETY: all fields of msghdr are integers or pointers, for which zero is a valid value.
         let mut header: Box<libc::msghdr> = Box::new(unsafe { std::mem::zeroed() });
         header.msg_namelen = NAME_BYTES;
-        let (outgoing, batch) = (Outgoing::new(), Vec::with_capacity(BATCH));
-        Ok(Self { ring, buffers, header, outgoing, batch, receiving: 0, watched: Vec::new() })
+        Ok(Self {
+            ring,
+            buffers,
+            header,
+            outgoing: Outgoing::new(),
+            batch: Vec::with_capacity(BATCH),
+            receiving: 0,
+            watched: Vec::new(),
+        })
     }
 
     pub(crate) fn open(&mut self, token: Token, socket: BorrowedFd<'_>) -> io::Result<()> {
@@ -276,8 +283,10 @@ impl Ring {
         each: &mut dyn FnMut(Happened<'_>),
     ) -> io::Result<()> {
         let [g0, g1, slot, node, ..] = bits.to_le_bytes();
-        let (generation, slot) = (u16::from_le_bytes([g0, g1]), usize::from(slot));
-        let (token, errno) = (Token::from_bits(bits >> 32), result.min(0).saturating_neg());
+        let generation = u16::from_le_bytes([g0, g1]);
+        let slot = usize::from(slot);
+        let token = Token::from_bits(bits >> 32);
+        let errno = result.min(0).saturating_neg();
         if errno == 0 {
             return Ok(());
         }

@@ -159,9 +159,10 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         ("Wolfpack, `nat`", Balancer::Wolfpack("nat"), Vec::new()),
         ("HAProxy behind keepalived", Balancer::Haproxy, Vec::new()),
     ];
-    match Path::new("/proc/net/ip_vs").exists() {
-        true => all.push(("IPVS by keepalived, direct", Balancer::Ipvs, Vec::new())),
-        false => println!("IPVS is not measured: this kernel has not loaded it (modprobe ip_vs)"),
+    if Path::new("/proc/net/ip_vs").exists() {
+        all.push(("IPVS by keepalived, direct", Balancer::Ipvs, Vec::new()));
+    } else {
+        println!("IPVS is not measured: this kernel has not loaded it (modprobe ip_vs)");
     }
     for run in 0..options.n {
         all.iter_mut().try_for_each(|(_, balancer, runs)| {

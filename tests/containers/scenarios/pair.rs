@@ -138,9 +138,10 @@ fn the_survivor_fences() -> Result<()> {
         play(cluster, &[("a", "has_same_server"), A_DECIDES])?;
 
         for is_paused in [false, true] {
-            match is_paused {
-                true => cluster.lab.machine("a").pause(Pause::ClocksRun).map(drop)?,
-                false => power_cut(cluster, "a")?,
+            if is_paused {
+                cluster.lab.machine("a").pause(Pause::ClocksRun).map(drop)?;
+            } else {
+                power_cut(cluster, "a")?;
             }
             play(cluster, &[("b", "stays_idle 3")])?;
             serve_agent(cluster, "b", "a", is_paused)?;

@@ -46,9 +46,10 @@ fn give(lab: &Lab, group: &str, node: &str) -> Result<()> {
     wait_for("the group to run there", PATIENCE, || {
         let status = lab.status(node).map_err(|e| format!("{e:#}"))?;
         let there = |g: &GroupStatus| g.as_wanted && g.owner.as_deref() == Some(node);
-        match status.groups.iter().filter(|g| g.name == group).any(there) {
-            true => Ok(()),
-            false => Err(format!("{:?}", lab.wolfpack(node, &command))),
+        if status.groups.iter().filter(|g| g.name == group).any(there) {
+            Ok(())
+        } else {
+            Err(format!("{:?}", lab.wolfpack(node, &command)))
         }
     })
 }

@@ -168,9 +168,12 @@ fn nothing_is_left_when_the_labs_process_is_killed() {
         .spawn()
         .unwrap();
     let prefix = format!("wplab{}x", child.id());
-    let made = wait_for("its lab", PATIENCE, || match programs.path().join("made").exists() {
-        true => Ok(()),
-        false => Err("it is not made yet".into()),
+    let made = wait_for("its lab", PATIENCE, || {
+        if programs.path().join("made").exists() {
+            Ok(())
+        } else {
+            Err("it is not made yet".into())
+        }
     });
     child.kill().unwrap();
     child.wait().unwrap();

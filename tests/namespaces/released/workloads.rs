@@ -40,9 +40,10 @@ pub(crate) fn archive(release: &str) -> PathBuf {
 }
 
 pub(crate) fn answer(lab: &Lab, written: &Path, question: &str) -> Result<Value> {
-    let text = match question.starts_with('/') {
-        true => get(lab, written, question),
-        false => run(lab, &format!("--json {question}"))?,
+    let text = if question.starts_with('/') {
+        get(lab, written, question)
+    } else {
+        run(lab, &format!("--json {question}"))?
     };
     Ok(serde_json::from_str(&text)?)
 }

@@ -49,12 +49,11 @@ impl Prometheus {
                 page.lines().filter(|l| !l.starts_with('#')).filter_map(|l| l.rsplit_once(' '))
             {
                 let (name, labels) = series.split_once('{').unwrap_or((series, "}"));
-                let value = match name.ends_with("timestamp_seconds") {
-                    true => {
-                        let at: i64 = value.split('.').next().context("a time")?.parse()?;
-                        (at - i64::try_from(now_us() / 1_000_000)? + FAULT_S).to_string()
-                    }
-                    false => value.to_owned(),
+                let value = if name.ends_with("timestamp_seconds") {
+                    let at: i64 = value.split('.').next().context("a time")?.parse()?;
+                    (at - i64::try_from(now_us() / 1_000_000)? + FAULT_S).to_string()
+                } else {
+                    value.to_owned()
                 };
                 samples.insert(
                     format!("{name}{{job=\"lab\",instance=\"{}\",{labels}", node.name()),

@@ -247,9 +247,10 @@ impl World {
                 Phase::Copy
             }
             (Phase::Copy, Some(qemu)) if is_open => {
-                match saves {
-                    true => self.saved = qemu.memory,
-                    false => target.qemu = Some(Qemu { runs: false, is_enlisted: false, ..qemu }),
+                if saves {
+                    self.saved = qemu.memory;
+                } else {
+                    target.qemu = Some(Qemu { runs: false, is_enlisted: false, ..qemu });
                 }
                 self.nodes[n].qemu = Some(Qemu { runs: false, ..qemu });
                 Phase::Confirm

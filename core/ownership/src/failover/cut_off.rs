@@ -40,9 +40,12 @@ impl CutOff {
         for &to in &members {
             for (group, resource) in database.reached_by(to) {
                 let owner = group.owner.filter(|owner| s.view.has(*owner) && owner.node != to);
-                let Some(owner) = owner.filter(|_| may_flee(database, group, resource)) else {
+                let Some(owner) = owner else {
                     continue;
                 };
+                if !may_flee(database, group, resource) {
+                    continue;
+                }
                 let nodes = Nodes::new(database, &members, s.leaving, s.local.wall_ms);
                 if !plan.updates.is_empty() || !nodes.can_serve(group, to) {
                     continue;

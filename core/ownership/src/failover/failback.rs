@@ -62,7 +62,8 @@ pub fn has_failback_left(database: &Database, group: &Group, wall_ms: u64) -> bo
 impl<'a> Planner<'a> {
     /// The owner runs it; a better one may have returned.
     pub(super) fn fail_back(&mut self, group: &'a Group, owner: NodeInc) {
-        let (s, policy) = (self.s, &group.policy);
+        let s = self.s;
+        let policy = &group.policy;
         let moved = matches!(
             group.because,
             Cause::OwnerLost { .. }

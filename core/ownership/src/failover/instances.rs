@@ -96,7 +96,8 @@ impl<'a> Planner<'a> {
     }
 
     pub(super) fn instance(&mut self, group: &'a Group, node: NodeId) {
-        let (s, database) = (self.s, self.s.database);
+        let s = self.s;
+        let database = self.s.database;
         let present = group.owner.filter(|&owner| s.view.has(owner));
         let is_defined = database.instance_nodes(database.definition(group).id).contains(&node);
         for r in database.resources_in(group.id) {
@@ -132,8 +133,12 @@ impl<'a> Planner<'a> {
         let database = self.s.database;
         let needed =
             database.needs(group).into_iter().find_map(|g| Some((g, database.replicated(g.id)?)));
-        let Some((needed, resource)) = needed.filter(|_| group.moving.is_none()) else { return };
-        let (members, nodes) = (self.members, self.nodes());
+        let Some((needed, resource)) = needed else { return };
+        if group.moving.is_some() {
+            return;
+        }
+        let members = self.members;
+        let nodes = self.nodes();
         let with = |role| {
             members.iter().copied().filter(move |&n| database.report_of(resource, n).role == role)
         };

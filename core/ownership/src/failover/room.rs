@@ -46,7 +46,7 @@ impl<'a> Nodes<'a> {
     /// It would have to make room there itself: groups of higher priority are among those that take it.
     pub(super) fn must_stand_by(&self, group: &Group, node: NodeId) -> Option<Rejection> {
         let above = self.runs_from(node, group.policy.priority.saturating_add(1));
-        self.crowded(group, node).filter(|_| above > 0)
+        if above > 0 { self.crowded(group, node) } else { None }
     }
 
     /// The most important of the groups that would have to make room for it there.
@@ -87,7 +87,8 @@ impl<'a> Nodes<'a> {
         };
         let mut lower: Vec<_> = self.running_on(node).filter(below).collect();
         lower.sort_by_key(|(g, weight)| (g.policy.priority, Reverse(*weight), g.id));
-        let (mut going, mut freed) = (Vec::new(), 0_u32);
+        let mut going = Vec::new();
+        let mut freed = 0_u32;
         for one in lower {
             if freed >= missing {
                 break;

@@ -60,10 +60,19 @@ impl Silences {
         if reach == Reach::Unreachable
             && let Some(member) = view.and_then(|view| view.members.get(&node))
         {
-            let (who, since) = (NodeInc::new(node, member.inc), now.before(silence));
-            self.of.insert(node, Silence { who, since, over: None, excused: false });
+            self.of.insert(
+                node,
+                Silence {
+                    who: NodeInc::new(node, member.inc),
+                    since: now.before(silence),
+                    over: None,
+                    excused: false,
+                },
+            );
         }
-        if let Some(lost) = self.of.get_mut(&node).filter(|_| reach == Reach::Up) {
+        if let Some(lost) = self.of.get_mut(&node)
+            && reach == Reach::Up
+        {
             lost.over.get_or_insert(now);
         }
     }
@@ -95,7 +104,10 @@ impl Silences {
     /// The updates that keep losses from counting against their nodes, if the leader was cut off too.
     pub fn shared(&mut self, view: &View, rules: &Rules) -> Vec<Update> {
         let records = rules.holds(Rule::SharedLoss);
-        let Some(doubted) = self.doubted.filter(|_| records) else { return Vec::new() };
+        let Some(doubted) = self.doubted else { return Vec::new() };
+        if !records {
+            return Vec::new();
+        }
         let mut updates = Vec::new();
         for lost in self.of.values_mut().filter(|lost| !view.has(lost.who)) {
             // A node that was heard again before had a trouble of its own.
@@ -114,9 +126,12 @@ impl Silences {
 
     /// Until when a group with this `patience` waits for its lost owner.
     pub(super) fn until(&self, owner: NodeInc, patience: Duration, rules: &Rules) -> Instant {
-        let Some(lost) = self.of.get(&owner.node).filter(|_| self.saw(owner)) else {
+        let Some(lost) = self.of.get(&owner.node) else {
             return Instant::ZERO;
         };
+        if !self.saw(owner) {
+            return Instant::ZERO;
+        }
         let doubted = self.doubted.filter(|&at| at >= lost.since);
         let waits = [
             (Rule::Patience, Some(lost.since + patience)),

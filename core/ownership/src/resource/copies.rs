@@ -30,7 +30,8 @@ pub(super) struct Copies {
 impl ResourceManager {
     /// Finds the groups that cannot start here, and sends them on.
     pub(super) fn mind_copies(&mut self, now: Instant, here: &Here<'_>) {
-        let (database, me) = (here.database, self.me);
+        let database = here.database;
+        let me = self.me;
         let before: BTreeMap<GroupId, Copies> = std::mem::take(&mut self.copies);
         if !database.has_mirrors() && !database.has_definitions() {
             return;
@@ -67,13 +68,17 @@ impl ResourceManager {
     /// What waits for a hanging volume cannot be killed, so the group is never released. DRBD fences this node as soon
     /// as the next owner disconnects.
     fn give_up_if_hung(&mut self, here: &Here<'_>, group: &Group) {
-        let (database, from) = (here.database, self.me.node);
+        let database = here.database;
+        let from = self.me.node;
         let hung = database.mirrors_in(group.id).find(|mirror| {
             let report = mirror.place_of(from).and_then(|own| mirror.reports[own].as_ref());
             report.is_some_and(|report| report.hangs && !report.silent)
         });
         let stays = group.wanted == Wanted::Offline || database.is_worked_on(group);
-        let Some(mirror) = hung.filter(|_| self.authority && !stays) else { return };
+        let Some(mirror) = hung else { return };
+        if !self.authority || stays {
+            return;
+        }
         let mut own = self.locals.values().filter(|local| local.group == group.id);
         let failed = own.any(|l| matches!(l.phase, Phase::Broken | Phase::Terminating { .. }));
         let next = here.nodes().choose(group, Need::Loss { from }, random_for(0, group.id));
@@ -95,7 +100,8 @@ impl ResourceManager {
         if stays || !self.authority || self.leaving || self.ended {
             return false;
         }
-        let (from, random) = (self.me.node, random_for(self.random.next(), group.id));
+        let from = self.me.node;
+        let random = random_for(self.random.next(), group.id);
         let chosen = here.nodes().choose(group, Need::Loss { from }, random);
         let Some((to, decision)) = chosen.ok().filter(|(to, _)| *to != from) else { return false };
         let update = Update::MoveGroup { group: group.id, to, cause, decision };

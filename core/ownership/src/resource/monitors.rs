@@ -46,9 +46,10 @@ impl ResourceManager {
         let Some(local) = self.locals.get(&id) else { return };
         let own = local.isolated || CommonProperties::of(&resource.properties).separate_monitor;
         let apart = here.database.schema(resource.kind).is_some_and(|s| s.separate_monitor);
-        let owner = match own {
-            true => Some(MonitorOwner::Resource(id)),
-            false => apart.then_some(MonitorOwner::Type(resource.kind)),
+        let owner = if own {
+            Some(MonitorOwner::Resource(id))
+        } else {
+            apart.then_some(MonitorOwner::Type(resource.kind))
         };
         let number = owner.map_or(DEFAULT_MONITOR, |owner| self.number_of(owner));
         if let Some(local) = self.locals.get_mut(&id) {

@@ -21,7 +21,8 @@ impl ResourceManager {
 
     /// Finds the groups that must stop for the sake of instances.
     pub(super) fn mind_needs(&mut self, here: &Here<'_>) {
-        let (database, me) = (here.database, self.me);
+        let database = here.database;
+        let me = self.me;
         self.unserved.clear();
         if !database.has_definitions() {
             return;
@@ -36,12 +37,15 @@ impl ResourceManager {
         // A monitor may be attaching to an instance again.
         let is_there =
             |phase: &Phase| matches!(phase, Phase::Online | Phase::Lost | Phase::Starting { .. });
-        let (mut stopping, mut users) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        let mut stopping = Vec::new();
+        let mut users = BTreeMap::<_, Vec<_>>::new();
         for (group, needs) in mine {
             needs.iter().for_each(|needed| users.entry(needed.id).or_default().push(group));
             let must_stop = is_drained && node_of_instance(group).is_some()
                 || !needs.iter().all(|needed| self.serves(here, needed, is_there));
-            stopping.extend(must_stop.then_some(group));
+            if must_stop {
+                stopping.push(group);
+            }
         }
         while let Some(group) = stopping.pop() {
             if !database.in_maintenance(group) && self.unserved.insert(group.id) {

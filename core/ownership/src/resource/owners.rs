@@ -14,7 +14,8 @@ impl ResourceManager {
     /// Whether possible owners forbid the start of a resource here. Then its group moves, or the
     /// resource stays down and says why.
     pub(super) fn is_misplaced(&mut self, now: Instant, here: &Here<'_>, id: ResourceId) -> bool {
-        let (database, node) = (here.database, self.me.node);
+        let database = here.database;
+        let node = self.me.node;
         let Some(resource) = database.resources().get(&id) else { return false };
         let Some(group) = database.groups().get(&resource.group) else { return false };
         let mut barring = database.barring(group.id, node).peekable();

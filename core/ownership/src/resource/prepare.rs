@@ -70,7 +70,8 @@ impl ResourceManager {
         }
         for (group, id) in due.into_iter().filter(|(group, _)| moving.contains(group)) {
             let request = FIRST_REQUEST + self.next_call();
-            let (requests, until) = (BTreeMap::new(), now + PREPARATION_MAX);
+            let requests = BTreeMap::new();
+            let until = now + PREPARATION_MAX;
             let is_forced = here.database.groups().get(&group).is_some_and(|g| {
                 g.moving.as_ref().is_some_and(|m| here.database.unready_standby(g, m.to).is_some())
             });
@@ -82,7 +83,9 @@ impl ResourceManager {
     }
 
     fn cancel_moves_without_target(&mut self, now: Instant, here: &Here<'_>) {
-        let (database, mut nodes, mut warnings) = (here.database, None, Vec::new());
+        let database = here.database;
+        let mut nodes = None;
+        let mut warnings = Vec::new();
         for (id, preparation) in self.preparations.iter_mut().filter(|(_, p)| now < p.until) {
             let Some(group) = database.groups().get(id) else { continue };
             let Some(to) = database.cancellable_move(group).map(|going| going.to) else { continue };
@@ -96,7 +99,9 @@ impl ResourceManager {
                 continue;
             }
             if preparation.cancel_again.replace(now + REPEAT).is_none() {
-                let (name, to, why) = (&group.name, database.node_name(to), why.in_words());
+                let name = &group.name;
+                let to = database.node_name(to);
+                let why = why.in_words();
                 let text = format!(
                     "the move of group '{name}' is cancelled, because node {to} can no longer \
                      take the group: {why}"
@@ -124,7 +129,14 @@ impl ResourceManager {
     }
 
     fn ask_to_prepare(&mut self, request: u64, resource: ResourceId, input: &str) {
-        let (code, input) = (CONTROL_PREPARE, input.into());
-        self.command(resource, MonitorCommand::Control { request, resource, code, input });
+        self.command(
+            resource,
+            MonitorCommand::Control {
+                request,
+                resource,
+                code: CONTROL_PREPARE,
+                input: input.into(),
+            },
+        );
     }
 }

@@ -456,7 +456,8 @@ impl ResourceManager {
             if !here.database.owns(self.me, resource.group) {
                 continue;
             }
-            let (state, why) = (local.state(), local.says());
+            let state = local.state();
+            let why = local.says();
             let due = match &local.told {
                 // A member that is new here holds everything for offline.
                 None => state != ResourceState::Offline || resource.state != state,

@@ -177,7 +177,10 @@ impl ResourceManager {
         let pause = BLOCKED + look_after(self.locals.len()) * 200;
         let Some(local) = self.locals.get_mut(&id) else { return };
         let wanted = local.restart_action != RestartAction::None && !local.maintenance;
-        let Some(limit) = local.retry_period.filter(|_| wanted) else { return };
+        let Some(limit) = local.retry_period else { return };
+        if !wanted {
+            return;
+        }
         if !here.rules.holds(Rule::Reconsider) {
             return;
         }
@@ -232,7 +235,9 @@ impl ResourceManager {
         failed: &Local,
         random: u64,
     ) -> AfterFailure {
-        let (database, from, trouble) = (here.database, self.me.node, failed.trouble());
+        let database = here.database;
+        let from = self.me.node;
+        let trouble = failed.trouble();
         let usual = after_failure(database, nodes, group, from, trouble, here.wall_ms, random);
         let sent_on = !trouble.ran && matches!(group.because, Cause::ResourceFailed { .. });
         let in_need = sent_on || trouble.retried || matches!(usual, AfterFailure::Stay(_));
@@ -302,15 +307,19 @@ impl ResourceManager {
 
     /// Forgets the failures of groups that have run steadily, are wanted offline, or are deleted.
     fn forget_failures(&mut self, now: Instant, here: &Here<'_>) {
-        let (me, database, locals) = (self.me, here.database, &mut self.locals);
+        let me = self.me;
+        let database = here.database;
+        let locals = &mut self.locals;
         self.retries.retain(|id, retries| {
             if !database.owns(me, *id) {
                 retries.unable.clear();
             }
             let group = database.groups().get(id).filter(|g| g.wanted == Wanted::Online);
             let kept = group.is_some_and(|g| !retries.is_over(now, database.is_as_wanted(g)));
-            for resource in database.resources_in(*id).filter(|_| !kept) {
-                locals.entry(resource.id).and_modify(|local| local.retried = false);
+            if !kept {
+                for resource in database.resources_in(*id) {
+                    locals.entry(resource.id).and_modify(|local| local.retried = false);
+                }
             }
             kept
         });
@@ -340,14 +349,15 @@ impl ResourceManager {
         let stays = group.failed.is_some() || here.database.is_worked_on(group);
         if !stays {
             (down.pause, down.proposed) = (None, None);
-        } else if let Some(limit) = limit.filter(|_| down.pause.is_none()) {
+        } else if let Some(limit) = limit
+            && down.pause.is_none()
+        {
             let pause = if at_once { retries.next_pause(&tried, limit) } else { limit };
             down.pause = Some((pause, now + pause));
         }
         // A shorter retry period applies to the pause that has begun.
-        down.pause = down.pause.zip(limit).map(|((pause, end), limit)| match pause > limit {
-            true => (limit, end.min(now + limit)),
-            false => (pause, end),
+        down.pause = down.pause.zip(limit).map(|((pause, end), limit)| {
+            if pause > limit { (limit, end.min(now + limit)) } else { (pause, end) }
         });
         let tried: Vec<ResourceId> = tried.into_iter().map(|(id, _)| id).collect();
         for id in &tried {
@@ -393,11 +403,12 @@ impl ResourceManager {
             }
             return;
         }
-        let (database, from) = (here.database, self.me.node);
+        let database = here.database;
+        let from = self.me.node;
         let free = !back.contains(&from)
             && !database.is_worked_on(group)
             && !self.has_strays(database, group.id);
-        let first = failed.first().and_then(|id| self.locals.get(id)).filter(|_| free);
+        let first = if free { failed.first().and_then(|id| self.locals.get(id)) } else { None };
         let moved = first.and_then(|local| {
             let random = random_for(self.random.next(), group.id);
             let (to, decision) =

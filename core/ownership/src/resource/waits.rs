@@ -58,8 +58,12 @@ impl ResourceManager {
         let mut all = BTreeMap::<GroupId, Running>::new();
         for (&id, local) in self.locals.iter().filter(|(_, local)| !local.phase.is_down()) {
             let group = all.entry(local.group).or_default();
-            group.need_long.extend(local.needs_long.then_some(id));
-            group.not_held.extend(local.is_not_held.then(|| id.to_string()));
+            if local.needs_long {
+                group.need_long.push(id);
+            }
+            if local.is_not_held {
+                group.not_held.push(id.to_string());
+            }
             group.start = group.start.max(local.start_took);
             group.is_pending |= local.phase != Phase::Online;
         }
@@ -68,7 +72,8 @@ impl ResourceManager {
 
     /// Keeps the records right, and finds out whether this node needs a long lease.
     pub(super) fn mind_waits(&mut self, now: Instant, here: &Here<'_>) {
-        let (all, database) = (self.running(), here.database);
+        let all = self.running();
+        let database = here.database;
         let (slow, quick): (Vec<_>, Vec<_>) =
             all.iter().partition(|(_, running)| !running.need_long.is_empty());
         self.needs_long |= slow.iter().any(|&(&id, _)| !Self::is_covered(here, id));
@@ -82,11 +87,15 @@ impl ResourceManager {
             else {
                 continue;
             };
-            for &resource in running.need_long.iter().filter(|_| Self::is_covered(here, id)) {
-                let local =
-                    self.locals.get_mut(&resource).filter(|local| local.phase == Phase::Online);
-                if local.is_some_and(|local| !std::mem::replace(&mut local.knows_long_wait, true)) {
-                    self.command(resource, MonitorCommand::LongWait { resource });
+            if Self::is_covered(here, id) {
+                for &resource in running.need_long.iter() {
+                    let local =
+                        self.locals.get_mut(&resource).filter(|local| local.phase == Phase::Online);
+                    if local
+                        .is_some_and(|local| !std::mem::replace(&mut local.knows_long_wait, true))
+                    {
+                        self.command(resource, MonitorCommand::LongWait { resource });
+                    }
                 }
             }
             if !self.authority || running.is_pending {

@@ -39,7 +39,8 @@ impl Session {
     pub fn read(token: &Secret, is_signed: impl FnOnce(&[u8], &[u8]) -> bool) -> Option<Self> {
         let rest = token.expose().strip_prefix(TOKEN_PREFIX)?.strip_prefix(KIND)?;
         let (said, signature) = rest.split_once('_')?;
-        let (said, signature) = (Bytes::parse(said)?.0, Bytes::parse(signature)?.0);
+        let said = Bytes::parse(said)?.0;
+        let signature = Bytes::parse(signature)?.0;
         is_signed(&said, &signature).then(|| serde_json::from_slice(&said).ok())?
     }
 

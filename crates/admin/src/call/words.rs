@@ -22,8 +22,12 @@ impl Request {
         match self {
             Self::TreeApply { transaction } => return format!("tree-apply{}", own(transaction)),
             Self::ConfigApply { changes, dry_run, text } if !changes.is_empty() => {
-                let (dry_run, text) = (*dry_run, text.clone());
-                let head = Self::ConfigApply { changes: Vec::new(), dry_run, text }.in_words();
+                let head = Self::ConfigApply {
+                    changes: Vec::new(),
+                    dry_run: *dry_run,
+                    text: text.clone(),
+                }
+                .in_words();
                 let plain = changes.iter().filter(|c| !matches!(c, Self::ConfigApply { .. }));
                 let mut named: Vec<String> = plain.take(CHANGES_MAX).map(Self::in_words).collect();
                 if changes.len() > named.len() {
@@ -61,9 +65,12 @@ impl Request {
             }
             _ => return Vec::new(),
         };
-        let word = |(name, value): (&String, &String)| match shown {
-            true => format!(" {name:.FIELD_MAX$}={value:.FIELD_MAX$}"),
-            false => format!(" set={name:.FIELD_MAX$}"),
+        let word = |(name, value): (&String, &String)| {
+            if shown {
+                format!(" {name:.FIELD_MAX$}={value:.FIELD_MAX$}")
+            } else {
+                format!(" set={name:.FIELD_MAX$}")
+            }
         };
         set.iter().take(FIELDS_MAX).map(|pair| word(pair).replace(char::is_control, " ")).collect()
     }
@@ -71,7 +78,8 @@ impl Request {
 
 /// Whether an operation administers the cluster. All others change data, of programs or of the nodes themselves.
 pub(super) fn administers(op: &TreeOp) -> bool {
-    let (key, top) = (op.key(), op.key().split('/').next().unwrap_or_default());
+    let key = op.key();
+    let top = op.key().split('/').next().unwrap_or_default();
     match op {
         TreeOp::CreateKey { .. } => false,
         TreeOp::SetValue { name, .. } | TreeOp::DeleteValue { name, .. } if top == MIRRORS_KEY => {
@@ -83,7 +91,8 @@ pub(super) fn administers(op: &TreeOp) -> bool {
 
 /// What a transaction does to the cluster's own keys. Of values it shows only small numbers and rights.
 fn own(transaction: &Transaction) -> String {
-    let (mut words, mut last) = (Vec::new(), "");
+    let mut words = Vec::new();
+    let mut last = "";
     for op in transaction.ops.iter().filter(|op| administers(op)) {
         if let TreeOp::DeleteKey { key, .. } = op {
             words.push(format!(" delete={key:.FIELD_MAX$}"));

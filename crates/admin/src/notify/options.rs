@@ -102,7 +102,8 @@ impl Options {
             return Err(format!("its options are longer than {CHANNEL_BYTES_MAX} bytes"));
         }
         if let Some(index) = self.headers.iter().position(|line| !is_header(line.expose())) {
-            let (number, own) = (index + 1, OWN_HEADERS.join(", "));
+            let number = index + 1;
+            let own = OWN_HEADERS.join(", ");
             return Err(format!(
                 "header {number} must be 'Name: value' in ASCII, and none of {own}"
             ));

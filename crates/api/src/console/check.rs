@@ -115,7 +115,8 @@ fn path(here: &str, network: &str, p: &PathDetail) -> Finding {
 }
 
 fn delay(here: &str, delays: DelayStatus) -> Finding {
-    let (worst, allowed) = (clock::span(delays.worst_us), clock::span(delays.allowed_us));
+    let worst = clock::span(delays.worst_us);
+    let allowed = clock::span(delays.allowed_us);
     if delays.worst_us > delays.allowed_us {
         let what = format!("'{here}' sent heartbeats {worst} late; the limit is {allowed}");
         return finding(PATHS, Grade::Bad, what, "reduce its load, or choose a slower profile");

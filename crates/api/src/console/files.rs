@@ -76,9 +76,12 @@ fn policy(host: &str) -> String {
 fn others(host: &str) -> String {
     let (name, port) = host.rsplit_once(':').unwrap_or((host, "443"));
     let plain = |c: u8| c.is_ascii_alphanumeric() || matches!(c, b'-' | b'.' | b'[' | b']' | b':');
-    let Some(port) = port.parse::<u16>().ok().filter(|_| name.bytes().all(plain)) else {
+    let Some(port) = port.parse::<u16>().ok() else {
         return String::new();
     };
+    if !name.bytes().all(plain) {
+        return String::new();
+    }
     let is_address = name.contains(':') || name.parse::<IpAddr>().is_ok();
     match name.split_once('.').filter(|_| !is_address) {
         _ if name.is_empty() => String::new(),

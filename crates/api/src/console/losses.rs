@@ -120,9 +120,10 @@ fn network(s: &ClusterStatus, n: &NetworkStatus) -> Loss {
     let harm = Vec::from_iter(
         lines.filter(|(severity, _)| *severity > Severity::Info).map(|(_, line)| line),
     );
-    let (severity, what) = match harm.is_empty() {
-        true => (Severity::Info, NOTHING.to_owned()),
-        false => (Severity::Warning, harm.join(" ")),
+    let (severity, what) = if harm.is_empty() {
+        (Severity::Info, NOTHING.to_owned())
+    } else {
+        (Severity::Warning, harm.join(" "))
     };
     Loss { kind: "network", name: n.name.clone(), severity, what }
 }

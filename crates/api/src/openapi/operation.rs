@@ -89,7 +89,8 @@ pub(super) fn name(route: &Route) -> String {
         return (*name).into();
     }
     let words = words(route);
-    let (many, one) = (&words[0], words[0].trim_end_matches('s'));
+    let many = &words[0];
+    let one = words[0].trim_end_matches('s');
     match (route.method, words.get(1)) {
         ("GET", Some(part)) => format!("get_{one}_{part}"),
         ("GET", None) if many != one && !route.path.contains('{') => format!("list_{many}"),

@@ -91,6 +91,8 @@ fn choice(variants: &[Value]) -> Value {
     if all.is_empty() {
         return plain;
     }
-    all.extend((!words.is_empty()).then_some(plain));
+    if !words.is_empty() {
+        all.push(plain);
+    }
     json!({ "oneOf": all })
 }

@@ -66,7 +66,8 @@ fn create(
 ) -> Result<(), Failure> {
     check_token_name(name).map_err(|why| Failure::new(Exit::Usage, why, ""))?;
     let made = tokens::create(&session.service(), name, right, days)?;
-    let (ends, secret) = (clock::date(made.ends_ms * 1000), made.token.expose());
+    let ends = clock::date(made.ends_ms * 1000);
+    let secret = made.token.expose();
     let text = format!(
         "Token '{name}', {right}, until {ends}. It is not shown again:\n\n  {secret}\n\n\
          Send it as the header 'Authorization: Bearer TOKEN'."

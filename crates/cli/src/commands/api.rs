@@ -108,7 +108,8 @@ fn enable(
     access: &Access,
     wanted: &Enable,
 ) -> Result<(), Failure> {
-    let (before, status) = (&access.api, session.service().summary()?);
+    let before = &access.api;
+    let status = session.service().summary()?;
     let names = if wanted.names.is_empty() { &before.names } else { &wanted.names }.clone();
     check_names(&names)?;
     let listen = match &wanted.listen[..] {
@@ -142,7 +143,8 @@ fn enable(
 
 /// Has the authority cover the present names and addresses of the API.
 pub(crate) fn cover(session: &Session, output: &mut Output) -> Result<(), Failure> {
-    let (access, status) = (access::read_public(&session.service())?, session.service().summary()?);
+    let access = access::read_public(&session.service())?;
+    let status = session.service().summary()?;
     let certificates = Certificates { session, status: &status, program: &program(None) };
     match wider(&certificates, output, &access, &access.api)? {
         ops if !ops.is_empty() => apply(session, &access, ops)?,
@@ -174,7 +176,8 @@ fn wider(
 
 /// Of two administrators who change the authority at once, one is refused.
 fn apply(session: &Session, access: &Access, ops: Vec<TreeOp>) -> Result<(), Failure> {
-    let (key, name) = (AUTHORITY_KEY.to_owned(), "fingerprint".to_owned());
+    let key = AUTHORITY_KEY.to_owned();
+    let name = "fingerprint".to_owned();
     let same = match &access.authority {
         Some(was) => {
             Precondition::ValueEquals { key, name, value: TreeValue::Sz(was.fingerprint.clone()) }
@@ -242,8 +245,8 @@ fn status(
     access: &Access,
     patience: Duration,
 ) -> Result<(), Failure> {
-    let (end, ApiSettings { enabled, port, names, listen }) =
-        (Instant::now() + patience, &access.api);
+    let end = Instant::now() + patience;
+    let ApiSettings { enabled, port, names, listen } = &access.api;
     let s = loop {
         let s = session.service().summary()?;
         let mut up =

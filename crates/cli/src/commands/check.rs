@@ -101,7 +101,10 @@ fn judge(s: &ClusterStatus, only: Option<&str>) -> (State, String) {
     let seen = Overview::of(s, &Default::default(), crate::clock::now_us());
     let is_meant = |name: &String| only.is_none_or(|only| name.eq_ignore_ascii_case(only));
     let named = Vec::from_iter(seen.groups.iter().filter(|g| is_meant(&g.name)));
-    if let Some(name) = only.filter(|_| named.is_empty() && s.quorum.has_quorum) {
+    if let Some(name) = only
+        && named.is_empty()
+        && s.quorum.has_quorum
+    {
         return (State::Unknown, plain(&format!("there is no group '{name}'")));
     }
     // A group that is named must serve. An empty one has nothing to serve with.

@@ -179,9 +179,11 @@ pub(crate) fn run(session: &Session, output: &mut Output, command: &Config) -> R
             let how = How { delete: *delete, dry_run: true, force: true, unchecked: false };
             apply(session, output, file, how)
         }
-        Config::Apply { file, delete, dry_run, unchecked, force } => {
-            let (delete, dry_run, unchecked, force) = (*delete, *dry_run, *unchecked, *force);
-            apply(session, output, file, How { delete, dry_run, unchecked, force })
-        }
+        Config::Apply { file, delete, dry_run, unchecked, force } => apply(
+            session,
+            output,
+            file,
+            How { delete: *delete, dry_run: *dry_run, unchecked: *unchecked, force: *force },
+        ),
     }
 }

@@ -168,16 +168,20 @@ fn transaction(command: &Database) -> Result<(Transaction, String), String> {
     let mut preconditions = Vec::new();
     let (op, done) = match command {
         Database::Set { key, name, value, kind, if_value, if_absent, unchanged } => {
-            let (key, name) = (key.clone(), name.clone());
+            let key = key.clone();
+            let name = name.clone();
             if !if_value.is_empty() {
                 let value =
                     TreeValue::parse(kind, if_value).map_err(|e| format!("--if-value: {e}"))?;
-                let (key, name) = (key.clone(), name.clone());
-                preconditions.push(Precondition::ValueEquals { key, name, value });
+                preconditions.push(Precondition::ValueEquals {
+                    key: key.clone(),
+                    name: name.clone(),
+                    value,
+                });
             }
             if *if_absent {
-                let (key, name) = (key.clone(), name.clone());
-                preconditions.push(Precondition::ValueAbsent { key, name });
+                preconditions
+                    .push(Precondition::ValueAbsent { key: key.clone(), name: name.clone() });
             }
             preconditions.extend(unchanged.condition(&key));
             let value = TreeValue::parse(kind, value)?;

@@ -135,7 +135,8 @@ pub(crate) fn run(
             output.reply(&reply, || local(disks))
         }
         DiskCommand::List { local: false } => {
-            let (disks, mirrors) = (all(session)?, session.service().status()?.mirrors);
+            let disks = all(session)?;
+            let mirrors = session.service().status()?.mirrors;
             let text = tables(&disks, &mirrors);
             output.reply(&Reply::Disks { disks, mirrors }, || text)
         }

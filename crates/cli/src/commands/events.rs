@@ -122,9 +122,10 @@ pub(crate) fn crashes(session: &Session, output: &mut Output) -> Result<(), Fail
             table.row(&[&time, &crash.node, &monitor.to_string(), resource, entry_point, how]);
         }
     }
-    let text = match crashes.is_empty() {
-        true => "the event log has no crash of a resource monitor".to_owned(),
-        false => table.render(0),
+    let text = if crashes.is_empty() {
+        "the event log has no crash of a resource monitor".to_owned()
+    } else {
+        table.render(0)
     };
     output.local(&serde_json::json!({ "reply": "crashes", "crashes": crashes }), text.trim_end())
 }

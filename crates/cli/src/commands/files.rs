@@ -287,9 +287,13 @@ fn describe(s: &ClusterStatus, list: &GroupFiles) -> String {
         notes.extend(report.kept.map(|kept| {
             format!("node '{node}' keeps what its last copy has replaced or deleted in {kept}")
         }));
-        for path in report.missing.iter().filter(|_| owner == Some(node)) {
-            notes
-                .push(format!("{} does not exist on the owner, so no node has it", path.display()));
+        if owner == Some(node) {
+            for path in report.missing.iter() {
+                notes.push(format!(
+                    "{} does not exist on the owner, so no node has it",
+                    path.display()
+                ));
+            }
         }
         notes.extend(report.mounts.iter().map(|point| {
             format!("{} is left out: it is a mount point on node '{node}'", point.display())

@@ -240,11 +240,12 @@ fn receiver(name: &str, flags: &[(&str, Option<&str>)]) -> String {
 
 /// One word for a shell.
 fn quoted(word: &str) -> String {
-    match !word.is_empty()
+    if !word.is_empty()
         && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:@,=+".contains(c))
     {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
     }
 }
 

@@ -78,7 +78,8 @@ pub(crate) fn silently(session: &Session, order: Order, plan_only: bool) -> Resu
 }
 
 fn list(session: &Session, output: &mut Output, numbers: &[u64]) -> Result<(), Failure> {
-    let (mut table, mut all) = (Table::new(&["JOB", "BEGAN", "STATE", "COMMAND"]), Vec::new());
+    let mut table = Table::new(&["JOB", "BEGAN", "STATE", "COMMAND"]);
+    let mut all = Vec::new();
     for &number in numbers {
         let Some(record) = Record::read(&session.service(), number)? else { continue };
         table.row(&[
@@ -100,8 +101,10 @@ fn follow(
     number: u64,
     mut lasts: bool,
 ) -> Result<(), Failure> {
-    let (began, mut seen, mut printed, mut progress) =
-        (Instant::now(), Instant::now(), 0, String::new());
+    let began = Instant::now();
+    let mut seen = Instant::now();
+    let mut printed = 0;
+    let mut progress = String::new();
     loop {
         match Record::read(&session.service(), number).map_err(Failure::from) {
             Ok(Some(record)) => {

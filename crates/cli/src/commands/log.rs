@@ -147,7 +147,8 @@ pub(crate) fn lines<'a>(
 ) -> String {
     let joined = joined(events);
     let width = joined.iter().map(|(_, nodes)| nodes.join(" ").chars().count()).max().unwrap_or(0);
-    let (mut out, mut day) = (String::new(), String::new());
+    let mut out = String::new();
+    let mut day = String::new();
     for (e, nodes) in joined {
         let when = match from_us {
             Some(from) => {

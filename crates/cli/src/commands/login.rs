@@ -63,7 +63,8 @@ pub(crate) fn login(session: &Session, output: &mut Output, login: &Login) -> Re
         })?),
         None => Authorities::System,
     });
-    let (fingerprint, first) = (None, First::Nothing);
+    let fingerprint = None;
+    let first = First::Nothing;
     let first = Opening { url: url.clone(), fingerprint, authorities, credentials, first };
     let (_, (shown, vouched, _)) = dial(&first, PATIENCE)?;
     if login.ca_file.is_some() && !vouched {
@@ -75,8 +76,8 @@ pub(crate) fn login(session: &Session, output: &mut Output, login: &Login) -> Re
     if !vouched || login.fingerprint.is_some() {
         confirm(url, &shown, login.fingerprint.as_deref())?;
     }
-    let (credentials, authorities) =
-        (credentials_of(login)?, first.authorities.filter(|_| vouched));
+    let credentials = credentials_of(login)?;
+    let authorities = if vouched { first.authorities } else { None };
     let fingerprint = Some(shown.clone());
     let opening = Opening { fingerprint, authorities, credentials, first: First::LogIn, ..first };
     let (_, (.., logged_in)) = dial(&opening, PATIENCE)?;
@@ -84,8 +85,10 @@ pub(crate) fn login(session: &Session, output: &mut Output, login: &Login) -> Re
         || Failure::new(Exit::Internal, format!("{url} did not say who has logged in"), "");
     let logged_in = logged_in.ok_or_else(unexpected)?;
     let token = logged_in.token.ok_or_else(unexpected)?;
-    let (user, ends_ms) = (logged_in.user, logged_in.ends_ms);
-    let (fingerprint, authorities) = (shown, opening.authorities);
+    let user = logged_in.user;
+    let ends_ms = logged_in.ends_ms;
+    let fingerprint = shown;
+    let authorities = opening.authorities;
     let mut known = Known {
         url: url.clone(),
         fingerprint,
@@ -111,7 +114,8 @@ pub(crate) fn login(session: &Session, output: &mut Output, login: &Login) -> Re
     book.clusters.insert(name.clone(), known);
     book.last = Some(name.clone());
     book.save()?;
-    let (shown, right) = (clean(&name), logged_in.right);
+    let shown = clean(&name);
+    let right = logged_in.right;
     let ends = clock::at(ends_ms.saturating_mul(1000), clock::now_us());
     let next = if session.is_node() {
         format!(

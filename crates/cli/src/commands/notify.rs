@@ -136,7 +136,9 @@ pub(crate) fn run(session: &Session, output: &mut Output, command: &Notify) -> R
 
 impl Add {
     fn carry_out(&self, session: &Session, output: &mut Output) -> Result<(), Failure> {
-        let (name, service, channel) = (&self.name, session.service(), self.channel()?);
+        let name = &self.name;
+        let service = session.service();
+        let channel = self.channel()?;
         let options = Options {
             min_severity: self.min_severity.filter(|&least| least > Severity::Info),
             format: self.format,
@@ -209,9 +211,10 @@ fn list(session: &Session, output: &mut Output, only: Option<&str>) -> Result<()
         channel.extend(r.min_severity.map(|least| format!(", at least {least:?}").to_lowercase()));
         table.row(&[&r.name, &channel, r.trouble.as_deref().unwrap_or("none")]);
     }
-    let mut text = match receivers.is_empty() {
-        true => "there are no receivers; add one with 'wolfpack notify add'\n".into(),
-        false => table.render(0),
+    let mut text = if receivers.is_empty() {
+        "there are no receivers; add one with 'wolfpack notify add'\n".into()
+    } else {
+        table.render(0)
     };
     text.extend(silent.iter().map(|node| format!("wolfpack-notify does not run on node {node}\n")));
     for silence in &status.silences {
@@ -249,10 +252,9 @@ fn test(session: &Session, output: &mut Output, name: &str) -> Result<(), Failur
         &json!({ "reply": "notify-test", "troubles": troubles }),
         &lines.collect::<String>(),
     )?;
-    match troubles.values().all(Option::is_none) {
-        true => Ok(()),
-        false => {
-            Err(Failure::new(Exit::Failed, format!("not every node reaches receiver '{name}'"), ""))
-        }
+    if troubles.values().all(Option::is_none) {
+        Ok(())
+    } else {
+        Err(Failure::new(Exit::Failed, format!("not every node reaches receiver '{name}'"), ""))
     }
 }

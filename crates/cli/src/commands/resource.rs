@@ -190,7 +190,8 @@ pub(crate) fn run(
         ),
         Resource::Crashes => events::crashes(session, output),
         Resource::Control { name, code, input } => {
-            let (resource, input) = (name.clone(), input.clone());
+            let resource = name.clone();
+            let input = input.clone();
             show(
                 session,
                 output,

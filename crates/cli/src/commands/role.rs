@@ -265,7 +265,8 @@ impl Add {
     fn order(&self) -> Result<Order, Failure> {
         let NewRole { storage, existing_data, from, parameters, with, ignore, .. } =
             self.moving.order()?;
-        let (role, name) = (self.role.clone(), self.name.clone());
+        let role = self.role.clone();
+        let name = self.name.clone();
         Ok(Order::RoleAdd {
             group: self.group.clone(),
             part: NewPart { role, name, storage, existing_data, from, parameters, with, ignore },
@@ -277,8 +278,9 @@ impl Set {
     fn order(&self) -> Result<Order, Failure> {
         let NewRole { storage, existing_data, from, parameters, with, ignore, .. } =
             self.moving.order()?;
-        let (address, network, nodes) =
-            (self.address.clone(), self.network.clone(), self.nodes.clone());
+        let address = self.address.clone();
+        let network = self.network.clone();
+        let nodes = self.nodes.clone();
         Ok(Order::RoleSet {
             group: self.group.clone(),
             change: RoleChange {
@@ -303,7 +305,8 @@ fn list(session: &Session, output: &mut Output) -> Result<(), Failure> {
         Err(e @ ClientError::Unreadable(_)) => return Err(e.into()),
         read => read.ok(),
     };
-    let (mut table, mut all) = (Table::new(&["ROLE", "GROUPS", "ABOUT"]), Vec::new());
+    let mut table = Table::new(&["ROLE", "GROUPS", "ABOUT"]);
+    let mut all = Vec::new();
     for (name, path) in file::all() {
         let groups: Option<Vec<&str>> = known.as_ref().map(|(roles, s)| {
             let own = roles.iter().filter(|role| role.role == name);
@@ -341,10 +344,10 @@ fn show(output: &mut Output, role: &str) -> Result<(), Failure> {
     let is_path = role.contains('/') || role.ends_with(".toml");
     let file = if is_path { file::read(Path::new(role)) } else { file::find(role) };
     let file = file.map_err(|why| Failure::new(Exit::Invalid, clean(&why), ""))?;
-    let (packages, data) =
-        (Vec::from_iter(file.packages.iter().map(|t| t.get_ref().as_str())), file.moving());
-    let (path, changes) =
-        (file.path.to_string_lossy(), file.changes.as_ref().map_or("", |text| text.get_ref()));
+    let packages = Vec::from_iter(file.packages.iter().map(|t| t.get_ref().as_str()));
+    let data = file.moving();
+    let path = file.path.to_string_lossy();
+    let changes = file.changes.as_ref().map_or("", |text| text.get_ref());
     let fields = [
         ("file", &*path),
         ("packages", &packages.join(" ")),
@@ -355,11 +358,11 @@ fn show(output: &mut Output, role: &str) -> Result<(), Failure> {
     for (name, value) in fields.iter().filter(|(_, value)| !value.is_empty()) {
         text += &format!("  {name:<10}{}\n", clean(value));
     }
-    let (mut table, mut parameters) =
-        (Table::new(&["PARAMETER", "DEFAULT", "MEANING"]), Vec::new());
+    let mut table = Table::new(&["PARAMETER", "DEFAULT", "MEANING"]);
+    let mut parameters = Vec::new();
     for (name, parameter) in &file.parameter {
-        let (name, default) =
-            (name.get_ref(), parameter.default.as_ref().map(|text| text.get_ref().as_str()));
+        let name = name.get_ref();
+        let default = parameter.default.as_ref().map(|text| text.get_ref().as_str());
         let file::Parameter { about, detected, .. } = parameter;
         let shown = if *detected { "(detected)" } else { default.unwrap_or("(required)") };
         table.row(&[name, shown, about]);

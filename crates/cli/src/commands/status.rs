@@ -46,7 +46,7 @@ pub(crate) fn status(session: &Session, output: &mut Output) -> Result<(), Failu
 /// Shows the cluster until a key is pressed. Where there is no terminal: one status after the other.
 pub(crate) fn watch(session: &Session, output: &mut Output) -> Result<(), Failure> {
     let screen = Screen::here();
-    let keys = Keys::open().filter(|_| !session.json && screen.size.is_some());
+    let keys = if !session.json && screen.size.is_some() { Keys::open() } else { None };
     let Some(keys) = keys else {
         loop {
             status(session, output)?;

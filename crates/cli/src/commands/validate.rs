@@ -127,7 +127,8 @@ fn in_words(findings: &[Finding]) -> String {
         }
     }
     let count = |grade| findings.iter().filter(|f| f.grade == grade).count();
-    let (bad, warnings) = (count(Grade::Bad), count(Grade::Warning));
+    let bad = count(Grade::Bad);
+    let warnings = count(Grade::Warning);
     text + &format!("{} checks: {bad} bad, {warnings} warnings\n", findings.len())
 }
 

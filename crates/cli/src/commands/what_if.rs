@@ -96,7 +96,8 @@ fn told(forecast: &Forecast, what: &WhatIf, story: &Story) -> String {
         );
     }
     for (group, by) in &forecast.preempted {
-        let (group, by) = (clean(group), clean(by));
+        let group = clean(group);
+        let by = clean(by);
         let _ = writeln!(
             out,
             "Group '{group}' would be OFFLINE until there is capacity: group '{by}' of higher \
@@ -164,7 +165,8 @@ fn outage(forecast: &Forecast, online: bool, story: &Story, group: &str) -> Stri
         None => "then it starts".to_owned(),
     };
     if let Some(time) = forecast.failover.get(group) {
-        let (span, because) = (clock::span(time.ms * 1000), clean(&time.because));
+        let span = clock::span(time.ms * 1000);
+        let because = clean(&time.because);
         return format!(
             "Outage: up to {span} until it can start there, because {because}; {start}."
         );

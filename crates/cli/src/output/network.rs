@@ -52,9 +52,8 @@ fn driver(delays: &DelayStatus) -> String {
 
 /// `network driver`.
 pub(crate) fn driver_details(status: &DriverStatus) -> String {
-    let yes_no = |yes: bool, consequence: &str| match yes {
-        true => "yes".to_owned(),
-        false => format!("NO: {consequence}"),
+    let yes_no = |yes: bool, consequence: &str| {
+        if yes { "yes".to_owned() } else { format!("NO: {consequence}") }
     };
     let realtime = yes_no(status.realtime, "under load this node may be taken for dead");
     let locked =
@@ -117,7 +116,8 @@ fn paths(networks: &[NetworkStatus]) -> String {
             &path.history,
         ]);
         if let Some(line) = gap_line(path) {
-            let (node, network) = (clean(&path.node), clean(&network.name));
+            let node = clean(&path.node);
+            let network = clean(&network.name);
             gaps.push_str(&format!("  {node} over {network}: {line}\n"));
         }
     }

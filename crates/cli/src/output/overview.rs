@@ -72,7 +72,8 @@ fn headline(seen: &Overview, now_us: u64, screen: Screen) -> String {
         None if seen.quorum.is_some() => "The cluster".to_owned(),
         None => "No cluster yet".to_owned(),
     };
-    let (errors, warnings) = (seen.count(Severity::Error), seen.count(Severity::Warning));
+    let errors = seen.count(Severity::Error);
+    let warnings = seen.count(Severity::Warning);
     let many = |n: usize, what: &str| match n {
         0 => None,
         1 => Some(format!("1 {what}")),
@@ -109,7 +110,8 @@ fn headline(seen: &Overview, now_us: u64, screen: Screen) -> String {
 
 /// The problems, and how many lines they take.
 fn told(problems: &[Problem], now_us: u64, screen: Screen, rows: Option<usize>) -> (String, usize) {
-    let (mut out, mut lines) = (String::new(), 0);
+    let mut out = String::new();
+    let mut lines = 0;
     for (i, p) in problems.iter().enumerate() {
         let (label, tint) = match p.severity {
             Severity::Error => ("ERROR", Tint::Bad),
@@ -270,7 +272,9 @@ fn failovers(groups: &[GroupLine], now_us: u64, screen: Screen) -> String {
         let reason =
             format!("{} {}: {}", verdict.grade, verdict.scenario, evidence.unwrap_or_default());
         reasons.entry((verdict.grade, reason)).or_default().push(group.name.clone());
-        if let Some(time) = group.failover.as_ref().filter(|_| verdict.grade != Grade::WouldFail) {
+        if let Some(time) = group.failover.as_ref()
+            && verdict.grade != Grade::WouldFail
+        {
             times.entry((time.ms, time.to_string())).or_default().push(group.name.clone());
         }
     }
@@ -334,9 +338,10 @@ fn quorum(q: &QuorumLine, screen: Screen) -> String {
     let votes = format!("{} of {} votes, {} needed", q.have, q.total, q.needed);
     let heading = screen.paint(Tint::Strong, "Quorum");
     if let Some(pair) = &q.pair {
-        let (lost, tint) = match q.holds {
-            true => ("", if q.critical.is_empty() { Tint::Good } else { Tint::Warn }),
-            false => ("LOST; ", Tint::Bad),
+        let (lost, tint) = if q.holds {
+            ("", if q.critical.is_empty() { Tint::Good } else { Tint::Warn })
+        } else {
+            ("LOST; ", Tint::Bad)
         };
         let text = screen.paint(tint, &clean(&format!("{lost}{pair}")));
         return format!("{heading} without a witness: {text}\n");

@@ -243,7 +243,8 @@ fn quorum_details(q: &QuorumStatus) -> String {
             Some(false) => ", not sealed",
             None => "",
         };
-        let (witness, exclusion) = (clean(witness), clean(exclusion));
+        let witness = clean(witness);
+        let exclusion = clean(exclusion);
         out.push_str(&format!("Witness {witness} (exclusion: {exclusion}{sealed})\n"));
     }
     let mut table = Table::new(&["VOTER", "VOTES"]);

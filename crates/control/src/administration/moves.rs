@@ -61,22 +61,30 @@ pub(super) fn move_group(
     };
     // An offline group is not stopped by its move, and may be sent ahead of what it needs.
     let stops = group.wanted == Wanted::Online && to != owner.node && !force;
-    if let Some(what) = lacking(database, group.id, to).filter(|_| stops) {
+    if let Some(what) = lacking(database, group.id, to)
+        && stops
+    {
         let node = database.nodes().get(&to).map_or("", |n| &n.name);
         return Err(Refusal::Invalid(format!(
             "node '{node}' does not have {what}, so group '{name}' would stop and not start there; \
              add it there (that is noticed within a minute), or use '--force'"
         )));
     }
-    if let Some(what) = database.doubt(group, to).filter(|_| stops && group.failed.is_none()) {
+    if let Some(what) = database.doubt(group, to)
+        && stops
+        && group.failed.is_none()
+    {
         return Err(Refusal::Invalid(format!(
             "node '{}' does not have {what}, so group '{name}' would probably not work there; see \
              'wolfpack role check {name}', or use '--force'",
             database.node_name(to)
         )));
     }
-    let lost = lost_network(database, group.id).filter(|_| stops);
-    if let Some(why) = database.unready_standby(group, to).filter(|_| stops && lost.is_none()) {
+    let lost = if stops { lost_network(database, group.id) } else { None };
+    if let Some(why) = database.unready_standby(group, to)
+        && stops
+        && lost.is_none()
+    {
         return Err(Refusal::Invalid(format!(
             "node '{}' cannot take group '{name}' now: {}. Wait, or use '--force'",
             database.node_name(to),

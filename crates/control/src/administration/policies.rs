@@ -30,8 +30,11 @@ pub(super) fn stored(update: Update) -> Update {
     };
     let write = |change: &PropertyChange| {
         // The first part refuses wrong values. The name of a node or file may look like a number.
-        let number =
-            change.value.parse().ok().filter(|_| ![EVERY, EXCEPTIONS].contains(&&*change.name));
+        let number = if [EVERY, EXCEPTIONS].contains(&&*change.name) {
+            None
+        } else {
+            change.value.parse().ok()
+        };
         let value = number.map_or_else(|| TreeValue::Sz(change.value.clone()), TreeValue::Dword);
         TreeOp::SetValue { key: key.clone(), name: change.name.clone(), value }
     };
@@ -42,7 +45,8 @@ pub(super) fn stored(update: Update) -> Update {
 
 /// The creation of a group, which is a definition if it has nodes.
 pub(super) fn created(group: Group, every: Option<&str>) -> Update {
-    let (key, update) = (format!("{POLICIES_KEY}/{}", group.id), Update::CreateGroup(group));
+    let key = format!("{POLICIES_KEY}/{}", group.id);
+    let update = Update::CreateGroup(group);
     let Some(nodes) = every else { return update };
     with(
         update,
@@ -51,7 +55,8 @@ pub(super) fn created(group: Group, every: Option<&str>) -> Update {
 }
 
 pub(super) fn delete_group(database: &Database, id: GroupId) -> Update {
-    let (update, key) = (Update::DeleteGroup(id), format!("{POLICIES_KEY}/{id}"));
+    let update = Update::DeleteGroup(id);
+    let key = format!("{POLICIES_KEY}/{id}");
     if !database.is_key(&key) {
         return update;
     }

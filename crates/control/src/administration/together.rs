@@ -31,9 +31,10 @@ pub(crate) fn together(
     text: &str,
     entropy: u128,
 ) -> Result<Update, Vec<Mistake>> {
-    let (undo, claims, made) = (Undo::begin(database), Vec::new(), BTreeSet::new());
-    let mut trial = Trial { text, undo, claims, made };
-    let (mut parts, mut mistakes) = (Vec::new(), Vec::new());
+    let made = BTreeSet::new();
+    let mut trial = Trial { text, undo: Undo::begin(database), claims: Vec::new(), made };
+    let mut parts = Vec::new();
+    let mut mistakes = Vec::new();
     for (index, request) in requests.iter().enumerate() {
         // Each new object has an identity of its own.
         let entropy = entropy.wrapping_add(index as u128);
@@ -97,7 +98,8 @@ fn one(
             }
             _ => notes.extend(note(trial, part, tried.text, &tried.made)),
         }
-        let (ballot, seq) = (trial.ballot(), trial.seq().next());
+        let ballot = trial.ballot();
+        let seq = trial.seq().next();
         let update = part.clone();
         let entry = LogEntry { ballot, seq, wall_ms: 0, request: None, update, cause: None };
         trial.apply_on_trial(&entry, &mut tried.undo).map_err(|refusal| refused(&refusal))?;

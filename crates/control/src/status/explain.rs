@@ -89,7 +89,9 @@ pub(super) fn survives(facts: &Facts<'_>, nodes: &[NodeId]) -> bool {
 /// Who is there and has a vote.
 fn voters(facts: &Facts<'_>, table: &VoteTable) -> Vec<Voter> {
     let mut voters: Vec<Voter> = facts.members().into_iter().map(Voter::Node).collect();
-    voters.extend((facts.witness_ok && table.witness > 0).then_some(Voter::Witness));
+    if facts.witness_ok && table.witness > 0 {
+        voters.push(Voter::Witness);
+    }
     voters
 }
 
@@ -121,9 +123,10 @@ pub(super) fn unready(facts: &Facts<'_>) -> Option<String> {
         !stands(facts, &view.votes, &lost) && stands(&whole, &view.votes, &lost)
     };
     let needed: Vec<NodeId> = facts.members().into_iter().filter(needed).collect();
-    let then = match needed.is_empty() {
-        true => String::new(),
-        false => format!(": if {} fails, everything stops", listed(&needed, " or ")),
+    let then = if needed.is_empty() {
+        String::new()
+    } else {
+        format!(": if {} fails, everything stops", listed(&needed, " or "))
     };
     let cut = (!cut.is_empty()).then(|| listed(&cut, " and "))?;
     Some(format!("{noun} {cut} {verb} not reach the witness{then}."))

@@ -20,7 +20,8 @@ pub(crate) fn exposed(facts: &Facts<'_>, database: &Database) -> Vec<Exposure> {
     if facts.living_view().is_none() || database.active_nodes().count() < 2 {
         return Vec::new();
     }
-    let (members, nobody) = (facts.members(), BTreeSet::new());
+    let members = facts.members();
+    let nobody = BTreeSet::new();
     let nodes = Nodes::new(database, &members, &nobody, facts.wall_ms);
     let matters =
         |g: &&Group| g.wanted == Wanted::Online && g.policy.priority > 0 && !is_instance(&g.name);

@@ -17,7 +17,8 @@ use super::Facts;
 
 /// The wait for the leases of a node.
 pub(super) fn of_node(facts: &Facts<'_>, database: &Database, node: NodeId) -> FailoverTime {
-    let (name, length) = (facts.name(node), facts.lengths.of(node));
+    let name = facts.name(node);
+    let length = facts.lengths.of(node);
     let times = facts.times.shortened_if(length.is_short());
     let budget = times.budget();
     let because = match length {

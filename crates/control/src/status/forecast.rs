@@ -39,28 +39,33 @@ pub(crate) fn forecast(
         }
     };
     for lack in super::unready::lacks(facts, database) {
-        let (group, to) = (lack.group.clone(), lack.node.clone());
+        let group = lack.group.clone();
+        let to = lack.node.clone();
         if forecast.quorum_holds && forecast.moves.iter().any(|m| m.group == group && m.to == to) {
             forecast.unready.push(lack.to_string());
             // The planner sends a group to such a node only if there is no better one.
-            if let Some(why) = lack.bar().filter(|_| !lost.is_empty()) {
+            if let Some(why) = lack.bar()
+                && !lost.is_empty()
+            {
                 forecast.stranded.entry(group).or_default().insert(to, why);
             }
         }
     }
     forecast.moves.retain(|m| !forecast.stranded.contains_key(&m.group));
-    for m in forecast.moves.iter().filter(|_| forecast.quorum_holds) {
-        let group = database.group_by_name(&m.group)?;
-        let to = database.node_by_name(&m.to)?;
-        let cost = database.promotion_cost(group.id, to.id);
-        forecast.unready.extend(cost.filter(|cost| cost.bars_move || !lost.is_empty()).map(
-            |cost| {
-                format!(
-                    "the standby of group '{}' on {} is not ready: {}",
-                    m.group, m.to, cost.what
-                )
-            },
-        ));
+    if forecast.quorum_holds {
+        for m in forecast.moves.iter() {
+            let group = database.group_by_name(&m.group)?;
+            let to = database.node_by_name(&m.to)?;
+            let cost = database.promotion_cost(group.id, to.id);
+            forecast.unready.extend(cost.filter(|cost| cost.bars_move || !lost.is_empty()).map(
+                |cost| {
+                    format!(
+                        "the standby of group '{}' on {} is not ready: {}",
+                        m.group, m.to, cost.what
+                    )
+                },
+            ));
+        }
     }
     Ok(forecast)
 }
@@ -72,12 +77,13 @@ pub(super) fn lost_nodes(database: &Database, what: &Supposition) -> Result<Vec<
             let all = Vec::from_iter(
                 database.active_nodes().filter(|n| n.policy.site == *site).map(|n| n.id),
             );
-            match all.is_empty() || site.is_empty() {
-                true => Err(Refusal::Invalid(format!(
+            if all.is_empty() || site.is_empty() {
+                Err(Refusal::Invalid(format!(
                     "no node has the site '{}'; see 'wolfpack node set NODE --site NAME'",
                     site.escape_debug()
-                ))),
-                false => Ok(all),
+                )))
+            } else {
+                Ok(all)
             }
         }
         Supposition::GroupMoves { .. } => Ok(Vec::new()),
@@ -139,7 +145,8 @@ pub(super) fn nodes_fail(facts: &Facts<'_>, database: &Database, lost: &[NodeId]
                 forecast.moves.extend(group.map(|g| moved(facts, g, to, &decision)));
             }
             Update::PreemptGroup { group, by: Some(by), .. } => {
-                let (group, by) = (database.group_name(group), database.group_name(by));
+                let group = database.group_name(group);
+                let by = database.group_name(by);
                 forecast.preempted.insert(group, by);
             }
             _ => {}
@@ -153,7 +160,8 @@ pub(super) fn nodes_fail(facts: &Facts<'_>, database: &Database, lost: &[NodeId]
             lose_instance(facts, database, database.definition(group), &members, &mut forecast);
             continue;
         }
-        let (node, stays) = (instance.node, database.would_wait(group.id, instance));
+        let node = instance.node;
+        let stays = database.would_wait(group.id, instance);
         let why = match nodes.choose(group, Need::Loss { from: node }, 0) {
             Ok(_) if let Some(resource) = stays => {
                 let why = format!(

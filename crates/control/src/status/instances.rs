@@ -146,7 +146,7 @@ pub(super) fn resource(
         .max_by_key(|r| (rank(r), r.condition.failures.map(|f| f.count)));
     let Some(worst) = worst else { return ResourceStatus { why: String::new(), ..status } };
     let shown = super::resource(facts, database, worst);
-    let node = shown.node.clone().filter(|_| rank(&worst) > 1);
+    let node = if rank(&worst) > 1 { shown.node.clone() } else { None };
     let ResourceStatus { name, id, group, depends_on, properties, policy, reported_load, .. } =
         status;
     ResourceStatus { name, id, group, node, depends_on, properties, policy, reported_load, ..shown }

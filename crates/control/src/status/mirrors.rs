@@ -23,7 +23,10 @@ pub(super) fn all(facts: &Facts<'_>, database: &Database) -> Vec<MirrorStatus> {
 
 /// Why a group that does not run can start on no member, if its mirrors are the reason.
 pub(super) fn waits(facts: &Facts<'_>, database: &Database, group: &Group) -> Option<String> {
-    let view = facts.view.filter(|_| database.has_mirrors() && group.wanted == Wanted::Online)?;
+    let view = facts.view?;
+    if !database.has_mirrors() || group.wanted != Wanted::Online {
+        return None;
+    }
     let here = group.owner.is_some_and(|owner| view.has(owner));
     if here && !database.resources_in(group.id).all(|r| is_down(r.state)) {
         return None;
@@ -44,7 +47,8 @@ pub(super) fn waits(facts: &Facts<'_>, database: &Database, group: &Group) -> Op
                 _ => format!("node '{node}' has one and is down"),
             }
         });
-        let (disk, said) = (&mirror.name, said.join(", and "));
+        let disk = &mirror.name;
+        let said = said.join(", and ");
         return Some(format!("it waits for an up-to-date copy of disk '{disk}': {said}"));
     }
     Some(format!(

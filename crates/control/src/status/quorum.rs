@@ -90,7 +90,9 @@ fn explain(facts: &Facts<'_>, members: &BTreeSet<NodeId>) -> String {
 
 /// What may be lost next, one at a time.
 fn losses(facts: &Facts<'_>, members: &BTreeSet<NodeId>) -> String {
-    if let Some(pair) = facts.pair.filter(|_| members.len() == 2) {
+    if let Some(pair) = facts.pair
+        && members.len() == 2
+    {
         return format!("Without a witness, {pair}.");
     }
     let table = facts.view.map_or(facts.votes, |v| &v.votes);

@@ -12,7 +12,8 @@ use wolfpack_types::{GroupId, NodeId};
 use super::Facts;
 
 pub(super) fn lacks(facts: &Facts<'_>, database: &Database) -> Vec<Lack> {
-    let (mut all, mut refused) = (Vec::new(), refused(database));
+    let mut all = Vec::new();
+    let mut refused = refused(database);
     for node in facts.members() {
         let absent = absent(database, node);
         let explained: BTreeSet<GroupId> = absent.iter().map(|(group, _)| *group).collect();

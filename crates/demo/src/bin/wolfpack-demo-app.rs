@@ -163,8 +163,10 @@ fn serve(port: u16, node: &str, written: &Arc<AtomicU64>) -> Result<(), String> 
     let served = Arc::new(AtomicU64::new(0));
     let workers: Vec<_> = (0..SERVERS)
         .map(|_| {
-            let (listener, served) = (Arc::clone(&listener), Arc::clone(&served));
-            let (node, written) = (node.to_owned(), Arc::clone(written));
+            let listener = Arc::clone(&listener);
+            let served = Arc::clone(&served);
+            let node = node.to_owned();
+            let written = Arc::clone(written);
             std::thread::spawn(move || {
                 for stream in listener.incoming().flatten() {
                     let n = served.fetch_add(1, Ordering::Relaxed) + 1;

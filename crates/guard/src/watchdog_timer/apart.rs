@@ -48,7 +48,8 @@ impl Apart {
         let (orders, receiver) = channel();
         let seen = Seen { waiting: 0, since: Instant::ZERO, outcome: Ok(()) };
         let seen = Arc::new(Mutex::new(seen));
-        let (shared, failed) = (Arc::clone(&seen), fault(&name, "start a thread for it"));
+        let shared = Arc::clone(&seen);
+        let failed = fault(&name, "start a thread for it");
         let thread = thread::Builder::new()
             .name("watchdog-timer".into())
             .stack_size(wolfpack_supervision::STACK);

@@ -39,8 +39,15 @@ const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
 impl Device {
     pub(crate) fn new(path: &Path, seconds: u32) -> Self {
-        let (path, identity) = (path.into(), String::new());
-        Self { path, seconds, open: None, identity, kept: None, shared: false, last: false }
+        Self {
+            path: path.into(),
+            seconds,
+            open: None,
+            identity: String::new(),
+            kept: None,
+            shared: false,
+            last: false,
+        }
     }
 
     /// The same for one that only ends what a guard has left.
@@ -143,7 +150,8 @@ impl Device {
         let info = sys::info(file).map_err(self.failed("ask what it is"))?;
         let end = info.identity.iter().position(|&b| b == 0).unwrap_or(info.identity.len());
         self.identity = String::from_utf8_lossy(&info.identity[..end]).trim().into();
-        let (path, identity) = (self.path.clone(), self.identity.clone());
+        let path = self.path.clone();
+        let identity = self.identity.clone();
         let options = abilities(info.options, &identity);
         if options & sys::MAGICCLOSE == 0 {
             let why = "its driver does not support magic close".into();
@@ -247,7 +255,8 @@ fn no_way_out(path: &Path, identity: &str) -> bool {
     }
     let by_number = fs::metadata(path).map(|m| {
         let number = m.rdev();
-        let (major, minor) = (nix::sys::stat::major(number), nix::sys::stat::minor(number));
+        let major = nix::sys::stat::major(number);
+        let minor = nix::sys::stat::minor(number);
         PathBuf::from(format!("/sys/dev/char/{major}:{minor}/nowayout"))
     });
     // /dev/watchdog itself (10:130) is another name of the first one.

@@ -43,7 +43,8 @@ fn tell(manager: &Path, what: &str, timer: Option<&File>) -> io::Result<()> {
     let copies: Vec<_> = timer.into_iter().map(AsRawFd::as_raw_fd).collect();
     let rights = [ControlMessage::ScmRights(&copies)];
     let rights = if copies.is_empty() { &[][..] } else { &rights };
-    let (bytes, flags) = ([IoSlice::new(text.as_bytes())], MsgFlags::MSG_NOSIGNAL);
+    let bytes = [IoSlice::new(text.as_bytes())];
+    let flags = MsgFlags::MSG_NOSIGNAL;
     sendmsg::<()>(socket.as_raw_fd(), &bytes, rights, flags, None)?;
     Ok(())
 }

@@ -24,18 +24,17 @@ pub(super) struct Source {
 
 pub(super) fn run() -> Result<()> {
     let given = value("domain");
-    let text = match given.contains('<') {
-        true => Domain::check_form(&given)
+    let text = if given.contains('<') {
+        Domain::check_form(&given)
             .map_err(Error::msg)
-            .and_then(|()| virsh::without_volumes(given.trim_start_matches('\u{feff}')))?,
-        false => {
-            virsh::ask(&["domuuid", "--domain", given.trim()]).context(
-                "name a guest of 'virsh list --all' by --domain, and its node by --from",
-            )?;
-            virsh::inactive(given.trim())?
-        }
+            .and_then(|()| virsh::without_volumes(given.trim_start_matches('\u{feff}')))?
+    } else {
+        virsh::ask(&["domuuid", "--domain", given.trim()])
+            .context("name a guest of 'virsh list --all' by --domain, and its node by --from")?;
+        virsh::inactive(given.trim())?
     };
-    let (domain, xml) = (Domain::parse(&text).map_err(Error::msg)?, Xml::parse(&text)?);
+    let domain = Domain::parse(&text).map_err(Error::msg)?;
+    let xml = Xml::parse(&text)?;
     let name = &domain.name;
     if let Ok(known) = virsh::live(name) {
         let known = Xml::parse(&known)?;

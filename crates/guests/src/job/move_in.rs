@@ -69,38 +69,39 @@ pub(super) fn copy() -> Result<()> {
             "the disk has data already: choose with --existing-data keep, or replace, which OVERWRITES it"
         );
     }
-    for (disk, path, device) in copies(&domain).into_iter().filter(|_| qemu(&domain.name).is_some())
-    {
-        // QEMU wants a destination of the same size.
-        let slice = format!(
-            "<slices><slice type='storage' offset='0' size='{}'/></slices>",
-            size(path, &disk.format)?
-        );
-        let file = Plain::path().with_extension("disk");
-        std::fs::write(
-            &file,
-            format!(
-                "<disk type='block'><driver type='raw'/><source dev='{}'>{slice}</source></disk>",
-                escaped(&device)
-            ),
-        )?;
-        let options = [
-            "--reuse-external",
-            "--transient-job",
-            "--synchronous-writes",
-            "--wait",
-            "--verbose",
-            "--xml",
-        ];
-        let status = virsh::command(&["blockcopy", &domain.name, &disk.target])
-            .args(options)
-            .arg(&file)
-            .status()?;
-        std::fs::remove_file(file)?;
-        ensure!(
-            status.success(),
-            "{path} cannot be copied while the guest runs; shut it down first"
-        );
+    if qemu(&domain.name).is_some() {
+        for (disk, path, device) in copies(&domain).into_iter() {
+            // QEMU wants a destination of the same size.
+            let slice = format!(
+                "<slices><slice type='storage' offset='0' size='{}'/></slices>",
+                size(path, &disk.format)?
+            );
+            let file = Plain::path().with_extension("disk");
+            std::fs::write(
+                &file,
+                format!(
+                    "<disk type='block'><driver type='raw'/><source dev='{}'>{slice}</source></disk>",
+                    escaped(&device)
+                ),
+            )?;
+            let options = [
+                "--reuse-external",
+                "--transient-job",
+                "--synchronous-writes",
+                "--wait",
+                "--verbose",
+                "--xml",
+            ];
+            let status = virsh::command(&["blockcopy", &domain.name, &disk.target])
+                .args(options)
+                .arg(&file)
+                .status()?;
+            std::fs::remove_file(file)?;
+            ensure!(
+                status.success(),
+                "{path} cannot be copied while the guest runs; shut it down first"
+            );
+        }
     }
     Ok(())
 }
@@ -120,8 +121,10 @@ fn is_mirrored(domain: &Domain) -> Result<Option<bool>> {
 
 /// Returns whether the copies have followed the guest to its end.
 fn shut_down(domain: &Domain) -> Result<bool> {
-    let (name, began) = (&domain.name, Instant::now());
-    let (mut is_whole, mut presses) = (is_mirrored(domain)? == Some(true), 0);
+    let name = &domain.name;
+    let began = Instant::now();
+    let mut is_whole = is_mirrored(domain)? == Some(true);
+    let mut presses = 0;
     while virsh::ask(&["domstate", name])?.trim() != "shut off" {
         ensure!(
             began.elapsed() < SHUTDOWN,
@@ -140,7 +143,8 @@ fn shut_down(domain: &Domain) -> Result<bool> {
 
 pub(super) fn stop() -> Result<()> {
     let domain = original()?;
-    let (name, mut is_whole) = (&domain.name, false);
+    let name = &domain.name;
+    let mut is_whole = false;
     if let Some(plain) = note(name)? {
         let now = Xml::parse(&virsh::live(name)?)?.sight().disks;
         let is_same = |disk: &Disk| {
@@ -170,11 +174,10 @@ pub(super) fn stop() -> Result<()> {
         }
     }
     for (disk, path, device) in copies(&domain) {
-        match is_whole {
-            true => File::open(&device)?.sync_all()?,
-            false => {
-                convert(&["-n", "-t", "none", "-f", &disk.format, "-O", "raw"], path, &device)?
-            }
+        if is_whole {
+            File::open(&device)?.sync_all()?;
+        } else {
+            convert(&["-n", "-t", "none", "-f", &disk.format, "-O", "raw"], path, &device)?
         }
     }
     if !is_whole && !value("guest_runs").is_empty() && !copies(&domain).is_empty() {

@@ -63,9 +63,11 @@ pub(super) fn check(run_dir: &Path) -> Result<()> {
         !is_covered,
         "another image has replaced a disk of the cluster: see 'virsh blockcommit'"
     );
-    let (definition, mut needed) = (next.for_people(), BTreeMap::<u64, u64>::new());
+    let definition = next.for_people();
+    let mut needed = BTreeMap::<u64, u64>::new();
     for (_, image, file) in moving(&definition)? {
-        let (directory, bytes) = (file.with_file_name(""), size(&image.name, &image.format)?);
+        let directory = file.with_file_name("");
+        let bytes = size(&image.name, &image.format)?;
         let room = statvfs(&directory)?;
         let sum = needed.entry(room.filesystem_id()).or_default();
         *sum += bytes;
@@ -104,7 +106,8 @@ pub(super) fn copy(run_dir: &Path) -> Result<()> {
     let (next, images) = subject.next_boot()?;
     subject.check_images(&next, &images)?;
     subject.install_files(&next)?;
-    let (definition, mut copied) = (next.for_people(), BTreeMap::new());
+    let definition = next.for_people();
+    let mut copied = BTreeMap::new();
     for (target, image, file) in moving(&definition)? {
         OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&file)?;
         convert(&["-f", &image.format, "-O", "qcow2"], &image.name, &file.to_string_lossy())
@@ -125,7 +128,8 @@ pub(super) fn copy(run_dir: &Path) -> Result<()> {
 
 pub(super) fn give_back(run_dir: &Path) -> Result<()> {
     let Some(plain) = Plain::load()? else { return Ok(()) };
-    let (xml, began) = (Xml::parse(&plain.definition)?, Instant::now());
+    let xml = Xml::parse(&plain.definition)?;
+    let began = Instant::now();
     let name = xml.content(&["name"]).context("the definition has no name")?;
     // By the receipt of a failed start, the daemon would end the guest.
     for files in

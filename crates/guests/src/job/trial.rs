@@ -31,7 +31,8 @@ fn exists(path: &str, remedy: &str) -> Result<()> {
 impl Trial {
     fn disk(&self, disk: Element<'_>) -> Result<()> {
         let Some(image) = image(disk) else { return Ok(()) };
-        let (path, is_local) = (&image.name, image.name.starts_with('/'));
+        let path = &image.name;
+        let is_local = image.name.starts_with('/');
         let has = |name| disk.descendants().any(|n| n.has_tag_name(name));
         if !is_writable_disk(disk) {
             let may_lack = !is_local
@@ -104,8 +105,8 @@ impl Trial {
             ("disk", _) => self.disk(element)?,
             ("hostdev", "pci") | ("interface", "hostdev") => pci_device(element)?,
             ("interface", "network") => {
-                let (name, active) =
-                    (source("network").unwrap_or_default(), virsh::ask(&["net-list", "--name"])?);
+                let name = source("network").unwrap_or_default();
+                let active = virsh::ask(&["net-list", "--name"])?;
                 ensure!(
                     active.lines().any(|line| line.trim() == name),
                     "libvirt's network '{name}' is not active: see 'virsh net-start' and 'net-autostart'"
@@ -234,7 +235,8 @@ fn culprit<'a>(xml: &'a Xml<'_>, complaint: &str) -> Element<'a> {
 
 pub(super) fn run() -> Result<()> {
     let domain = original()?;
-    let (xml, name) = (Xml::parse(&domain.text)?, &domain.name);
+    let xml = Xml::parse(&domain.text)?;
+    let name = &domain.name;
     let trial = Trial {
         source: serde_json::from_str(&value("guest_source"))?,
         is_source: value("source") == value("WOLFPACK_NODE"),

@@ -26,7 +26,9 @@ pub(super) fn after_needs<'a>(
             for waits in needed_by.remove(name).into_iter().flatten() {
                 if let Some(n) = missing.get_mut(waits) {
                     *n -= 1;
-                    next.extend((*n == 0).then_some(waits));
+                    if *n == 0 {
+                        next.push(waits);
+                    }
                 }
             }
         }

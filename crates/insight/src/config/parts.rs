@@ -83,7 +83,9 @@ pub(super) fn divide(steps: &[Step]) -> Vec<Range<usize>> {
     if sizes.iter().sum::<usize>() <= UPDATE_BYTES_MAX && json + 100 <= LINE_BYTES_MAX {
         return std::iter::once(0..steps.len()).collect();
     }
-    let (mut parts, mut begin, mut bytes) = (Vec::new(), 0, 0);
+    let mut parts = Vec::new();
+    let mut begin = 0;
+    let mut bytes = 0;
     for (at, size) in sizes.into_iter().enumerate() {
         // A part is one line of JSON too.
         let size = size.max(json_bytes(&steps[at].request) / 2);

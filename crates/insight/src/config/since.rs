@@ -95,7 +95,8 @@ pub(super) fn conflicts(
                 ("group", group, groups.get(&**group), wanted.groups.get(group), set, expect)
             }
             Request::ResourceSet { resource, set, expect } => {
-                let (id, object) = (resources.get(&**resource), wanted.resources.get(resource));
+                let id = resources.get(&**resource);
+                let object = wanted.resources.get(resource);
                 ("resource", resource, id, object, set, expect)
             }
             _ => continue,

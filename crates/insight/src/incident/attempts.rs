@@ -48,7 +48,8 @@ fn last_hit_us(incident: &Incident<'_>) -> u64 {
 
 pub(super) fn joined<'a>(story: &'a Story, mut attempts: Vec<Incident<'a>>) -> Vec<Incident<'a>> {
     attempts.sort_by_cached_key(Incident::began_us);
-    let (states, mut all) = (States::of(story), Vec::<Incident<'a>>::new());
+    let states = States::of(story);
+    let mut all = Vec::<Incident<'a>>::new();
     // By group: its last incident, and when that hit it last.
     let mut open = BTreeMap::<&str, (usize, u64)>::new();
     for attempt in attempts {

@@ -121,7 +121,8 @@ impl Problem {
 #[must_use]
 pub fn folded(all: Vec<Problem>) -> Vec<Problem> {
     let kind = |p: &Problem| (p.code, p.severity, p.node().cloned(), p.silence.is_some());
-    let (mut shown, mut counts) = (Vec::new(), BTreeMap::new());
+    let mut shown = Vec::new();
+    let mut counts = BTreeMap::new();
     for problem in all {
         let (count, last) = counts.entry(kind(&problem)).or_insert((0, 0));
         *count += usize::from(problem.code != Code::GroupDown);

@@ -23,12 +23,13 @@ fn failed(FailedTrial { node, disk, why }: &FailedTrial) -> Problem {
         let what = format!(
             "node '{node}' could not take the witness over, so it would lose the quorum with the leader: {why}"
         );
-        let advice = match why.contains("LUN RESET") {
-            true => "exclusion 'none' needs no reset, and is as safe. It takes a change of the witness: \
+        let advice = if why.contains("LUN RESET") {
+            "exclusion 'none' needs no reset, and is as safe. It takes a change of the witness: \
                      'wolfpack quorum set --witness ANOTHER --exclusion none', and then the same for \
                      this disk, if you want to keep it"
-                .to_owned(),
-            false => access,
+                .to_owned()
+        } else {
+            access
         };
         return Code::WitnessRefuses.warning(&[node], what, advice);
     };

@@ -196,9 +196,10 @@ impl Trial {
         if s.mirrors.iter().any(|mirror| mirror.health == Health::Syncing) {
             self.worked = Instant::now();
         }
-        match self.worked.elapsed() < PATIENCE {
-            true => Trouble::NotYet(why),
-            false => Trouble::Failed(format!("after {} s, {why}", PATIENCE.as_secs())),
+        if self.worked.elapsed() < PATIENCE {
+            Trouble::NotYet(why)
+        } else {
+            Trouble::Failed(format!("after {} s, {why}", PATIENCE.as_secs()))
         }
     }
 

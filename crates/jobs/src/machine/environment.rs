@@ -63,7 +63,9 @@ pub(super) fn of(
         }
         environment = scope.values;
         let is_undo = script == Script::Role(Chore::InstallFormer);
-        if let Some(former) = job.former.as_ref().filter(|_| is_undo || script == Script::Install) {
+        if let Some(former) = job.former.as_ref()
+            && (is_undo || script == Script::Install)
+        {
             let (text, values) = role::reconfiguration(former, role, &s.node, is_undo);
             all.push(("RECONFIGURE", text));
             all.push(("REENABLED", lines(role.disabled_by_former(former))));
@@ -139,10 +141,9 @@ fn of_inspection(whole: &Instance, scope: &Instance, job: &Job, s: &ClusterStatu
         ("USERS", lines(&whole.users) + &lines(known("user "))),
         ("GROUPS", lines(known("group "))),
     ];
-    all.extend(
-        (has_new_node && whole.nodes.first() == Some(&s.node))
-            .then(|| ("DATA", lines(&whole.data))),
-    );
+    if has_new_node && whole.nodes.first() == Some(&s.node) {
+        all.push(("DATA", lines(&whole.data)));
+    }
     all.push(("INSPECT", scope.checks.clone().unwrap_or_default().inspect));
     all
 }

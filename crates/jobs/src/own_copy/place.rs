@@ -88,11 +88,10 @@ impl Place {
             },
         };
         // The application's user may own the directory above.
-        match place.holder().is_symlink() || place.aside.is_symlink() {
-            true => Err(io::Error::other(format!(
-                "{HOLDER} has a symbolic link in place of a directory"
-            ))),
-            false => Ok(place),
+        if place.holder().is_symlink() || place.aside.is_symlink() {
+            Err(io::Error::other(format!("{HOLDER} has a symbolic link in place of a directory")))
+        } else {
+            Ok(place)
         }
     }
 
@@ -133,7 +132,8 @@ impl Place {
             rename(from, to)?;
             return flush(self.holder()).and_then(|()| flush(&self.path.with_file_name("")));
         }
-        let (about, spare) = (from.metadata()?, self.dated());
+        let about = from.metadata()?;
+        let spare = self.dated();
         fs::create_dir_all(to)?;
         std::os::unix::fs::chown(to, Some(about.uid()), Some(about.gid()))?;
         fs::set_permissions(to, about.permissions())?;
@@ -165,9 +165,10 @@ impl Place {
     }
 
     pub(super) fn hide(&self) -> io::Result<()> {
-        match self.path.exists() && (self.fixed.is_some() || !self.aside.exists()) {
-            true => self.shift(&self.path, &self.aside),
-            false => self.clear(),
+        if self.path.exists() && (self.fixed.is_some() || !self.aside.exists()) {
+            self.shift(&self.path, &self.aside)
+        } else {
+            self.clear()
         }
     }
 
@@ -187,7 +188,8 @@ impl Place {
     }
 
     pub(super) fn adopt(&self) -> io::Result<()> {
-        let (incoming, arriving) = (self.beside("incoming"), self.beside("arriving"));
+        let incoming = self.beside("incoming");
+        let arriving = self.beside("arriving");
         if incoming.exists() {
             self.clear()?;
             if arriving.exists() {

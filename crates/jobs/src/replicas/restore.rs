@@ -51,11 +51,14 @@ pub(crate) fn open(
     if !good.is_empty() && !good.contains(&node) {
         return Err(format!("restore on node {}, which has an up-to-date copy", good[0]));
     }
-    let (saves, data) = (spare.is_none() && !order.no_way_back, server.data.display());
+    let saves = spare.is_none() && !order.no_way_back;
+    let data = server.data.display();
     let first =
         if order.command.is_some() { "check the command's syntax" } else { "look for the backup" };
     let mut steps = vec![Task::CheckBackup.on(node, first)];
-    steps.extend(saves.then(|| Task::CheckRoom.on(node, "look for room to save the present copy")));
+    if saves {
+        steps.push(Task::CheckRoom.on(node, "look for room to save the present copy"));
+    }
     steps.extend(database.outage());
     let own = good.iter().find(|own| **own == node);
     steps.extend(spare.or(own).map(|node| database.still_good(node)));
@@ -82,12 +85,16 @@ pub(crate) fn open(
     // Undone last to first.
     let [stop, stop_servers] = database.offline("stop the restored server");
     steps.push(Step::on_failure(stop_servers));
-    steps.extend(good.is_empty().then(|| start(database.servers)));
+    if good.is_empty() {
+        steps.push(start(database.servers));
+    }
     steps.push(database.choose(node, format!("choose the copy on {node}")));
     steps.push(database.online("recover it, and start the database").undone_by(stop));
     steps.extend([Step::silent(Action::Commit), database.serves()]);
     let has_standby = all.iter().any(|other| *other != node && is_active(other));
-    steps.extend(has_standby.then(|| database.copied("clone it; the other copies are renamed")));
+    if has_standby {
+        steps.push(database.copied("clone it; the other copies are renamed"));
+    }
     steps.push(Step::silent(Action::Say("The database is restored. Take a new backup.".into())));
     database.plan(job, steps);
     Ok(())

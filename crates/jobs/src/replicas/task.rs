@@ -102,7 +102,9 @@ pub(crate) fn variables(
     ];
     if let Order::GroupRestore { restore, .. } = &job.asked.order {
         let is_good = database.nodes(|_, r| r.good).contains(&&s.node);
-        all.extend(is_good.then(|| ("IS_GOOD", "yes".into())));
+        if is_good {
+            all.push(("IS_GOOD", "yes".into()));
+        }
         all.extend(restore.command.iter().map(|command| ("COMMAND", command.expose().into())));
         all.extend(restore.stanza.clone().map(|stanza| ("STANZA", stanza)));
         // pgBackRest knows neither the letter between date and time, nor that for UTC.

@@ -37,7 +37,8 @@ struct Layout {
 impl Layout {
     fn of(server: &ReplicaProperties) -> Option<Self> {
         let mut parts = server.config.to_str()?.strip_prefix("/etc/postgresql/")?.split('/');
-        let (version, name) = (parts.next()?.parse().ok()?, parts.next()?.into());
+        let version = parts.next()?.parse().ok()?;
+        let name = parts.next()?.into();
         let layout = Self { version, name, data: server.data.clone() };
         (Path::new(&layout.config()) == server.config
             && Path::new(&layout.program()) == server.program)
@@ -53,7 +54,8 @@ impl Layout {
     }
 
     fn with_version(&self, version: u32) -> Self {
-        let (path, old) = (self.data.display().to_string(), self.version);
+        let path = self.data.display().to_string();
+        let old = self.version;
         let data = match path.rsplit_once(&format!("/{old}/")) {
             Some((head, tail)) => format!("{head}/{version}/{tail}"),
             None => format!("{}-{version}", path.trim_end_matches(&format!("-{old}"))),
@@ -143,11 +145,11 @@ pub(crate) fn open(
         conversion: &conversion,
     };
     let (checks, steps) = if order.back { plan.back(order.lose_writes)? } else { plan.forward() };
-    match is_checked {
-        true => database.plan(job, steps),
-        false => job
-            .steps
-            .extend(checks.into_iter().chain([Step::silent(Action::Open).on(&job.asked.node)])),
+    if is_checked {
+        database.plan(job, steps);
+    } else {
+        job.steps
+            .extend(checks.into_iter().chain([Step::silent(Action::Open).on(&job.asked.node)]));
     }
     job.conversion = Some(conversion);
     Ok(())
@@ -222,7 +224,8 @@ impl Plan<'_> {
     /// Returns the checks, and the other steps.
     fn forward(&self) -> (Vec<Step>, Vec<Step>) {
         let Conversion { old, new, source, spare, is_linked } = self.conversion;
-        let (database, version) = (self.database, new.version);
+        let database = self.database;
+        let version = new.version;
         let says = format!("check configuration, extensions and room for version {version}");
         let checks = self.everywhere(Task::CheckUpgrade, &says, None);
         let says =
@@ -268,12 +271,13 @@ impl Plan<'_> {
                 "node {source} is down, so clients may have written since the upgrade; --lose-writes goes back nevertheless"
             ));
         }
-        let unwritten = match loses_writes {
-            true => Vec::new(),
-            false => vec![
+        let unwritten = if loses_writes {
+            Vec::new()
+        } else {
+            vec![
                 Task::CheckUnwritten.on(source, "check that no client has written"),
                 self.database.still_good(source),
-            ],
+            ]
         };
         let mut checks = self.everywhere(Task::CheckOld, "look for the old instance", None);
         checks.push(Task::CheckOldData.on(node, ""));

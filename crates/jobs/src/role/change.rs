@@ -50,20 +50,23 @@ pub(crate) fn open(
     group: &str,
     job: &mut Job,
 ) -> Result<(), String> {
-    let (former, wish) = (
-        as_it_is(s, super::find(s, roles, group)?)?,
-        super::wish(&job.asked.order).unwrap_or_default(),
-    );
-    let (nodes, present) = (nodes(s, &former, &wish)?, disk::present(s, &former));
+    let former = as_it_is(s, super::find(s, roles, group)?)?;
+    let wish = super::wish(&job.asked.order).unwrap_or_default();
+    let nodes = nodes(s, &former, &wish)?;
+    let present = disk::present(s, &former);
     if present.is_some() && wish.storage.is_some() {
         return Err(format!("group '{group}' has its disk; 'wolfpack disk' changes that"));
     }
     let address = Some(&wish.address)
         .filter(|address| !address.is_empty())
         .or_else(|| former.given(s, "address")?.properties.get("address"));
-    let (address, storage) =
-        (address.cloned().unwrap_or_default(), present.clone().or_else(|| wish.storage.clone()));
-    let mut order = NewRole { group: former.name.clone(), address, storage, ..wish.clone() };
+    let storage = present.clone().or_else(|| wish.storage.clone());
+    let mut order = NewRole {
+        group: former.name.clone(),
+        address: address.cloned().unwrap_or_default(),
+        storage,
+        ..wish.clone()
+    };
     let mut drafts = wish
         .with
         .iter()
@@ -115,7 +118,8 @@ pub(crate) fn open(
 
 /// The owner first.
 fn nodes(s: &ClusterStatus, former: &Instance, wish: &NewRole) -> Result<Vec<String>, String> {
-    let (owner, group) = (&former.nodes[0], &wish.group);
+    let owner = &former.nodes[0];
+    let group = &wish.group;
     let mut all = if wish.nodes.is_empty() { former.nodes.clone() } else { wish.nodes.clone() };
     all.sort_by_key(|node| (node != owner, node.clone()));
     all.dedup();
@@ -159,17 +163,19 @@ fn check_variables(old: &Instance, new: &Instance) -> Result<(), String> {
 fn check_effect(old: &Instance, new: &Instance, name: &str) -> Result<(), String> {
     let is_alike = (&old.requests, &old.files, &old.data, &old.listed)
         == (&new.requests, &new.files, &new.data, &new.listed);
-    match old.value(name) != new.value(name) && is_alike && new.has_configured(name) {
-        true => Err(format!(
+    if old.value(name) != new.value(name) && is_alike && new.has_configured(name) {
+        Err(format!(
             "'{name}' was written into the application's configuration when it moved in; edit that on the owner"
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 
 fn check(s: &ClusterStatus, former: &Instance, role: &Instance) -> Result<(), String> {
-    let (entering, leaving, group) =
-        (role.beyond(Some(former)), former.beyond(Some(role)), role.group_name(s));
+    let entering = role.beyond(Some(former));
+    let leaving = former.beyond(Some(role));
+    let group = role.group_name(s);
     let is_nested =
         entering.data.iter().any(|new| leaving.data.iter().any(|old| are_nested(new, old)));
     if is_nested
@@ -188,7 +194,8 @@ fn check(s: &ClusterStatus, former: &Instance, role: &Instance) -> Result<(), St
     if (moves || needs_disk) && !Moving::new(s, role).is_wanted() {
         return Err(format!("first run 'wolfpack group start {group}'"));
     }
-    let (probe, both) = (role.resource(super::front::PROBE), [former.alone(), role.alone()]);
+    let probe = role.resource(super::front::PROBE);
+    let both = [former.alone(), role.alone()];
     let [before, after] =
         both.each_ref().map(|role| role.created().filter(|(name, ..)| **name != probe));
     if !former.replicated.is_empty()
@@ -213,7 +220,9 @@ pub(super) fn decide(
     }
     if difference.lines.is_empty() {
         job.say("There is no difference.");
-        job.steps.extend((!job.asked.plan_only).then(|| Step::silent(Action::Remember)));
+        if !job.asked.plan_only {
+            job.steps.push_back(Step::silent(Action::Remember));
+        }
         return;
     }
     job.say("Difference:");
@@ -266,7 +275,8 @@ impl Change<'_> {
 
     fn preparation(&self, wish: &NewRole, pin: Step) -> Vec<Step> {
         let Self { s, former, role, moving, .. } = self;
-        let (mut steps, mut pin) = (Vec::new(), Some(pin));
+        let mut steps = Vec::new();
+        let mut pin = Some(pin);
         if wish.storage.is_some() {
             steps.extend(pin.take());
             let resource = role.resource("data");
@@ -287,7 +297,8 @@ impl Change<'_> {
         // A copy may take hours, in which the group must be able to fail over.
         steps.extend(pin);
         steps.push(Step::on_failure(moving.resume()));
-        let (old, new) = (former.whole().files, role.whole().files);
+        let old = former.whole().files;
+        let new = role.whole().files;
         let rewrites = new.iter().any(|(path, text)| old.get(path).is_some_and(|was| was != text));
         let reconfigures = reconfigured(former, role).next().is_some();
         let says = if reconfigures {
@@ -302,7 +313,9 @@ impl Change<'_> {
                 .undone_by(moving.chore("", Chore::InstallFormer).on(node));
             let is_configured = node == moving.node || !role.replicated.is_empty();
             let has_work = rewrites || reconfigures && is_configured;
-            steps.extend((has_work && before.is_some()).then_some(install));
+            if has_work && before.is_some() {
+                steps.push(install);
+            }
         }
         steps
     }
@@ -311,8 +324,8 @@ impl Change<'_> {
     fn switch(&self, difference: Difference) -> Vec<Step> {
         let Self { role, moving, entering, leaving, .. } = self;
         let Difference { mut forward, mut backward, mut touched, .. } = difference;
-        let (old, copies) =
-            (self.former.whole().data, !entering.data.is_empty() && self.bytes.is_some());
+        let old = self.former.whole().data;
+        let copies = !entering.data.is_empty() && self.bytes.is_some();
         let (mut steps, [retreat, advance]) = everywhere::retreat(self.s, self.former, role);
         let has_retreated = !steps.is_empty();
         forward.splice(..0, retreat);
@@ -359,14 +372,16 @@ impl Change<'_> {
         };
         steps.push(Step { says, ..moving.halt(touched) });
         // If an undo fails, 'role remove' must know all that is on the disk.
-        steps.extend((!entering.data.is_empty()).then(|| Step::silent(Action::Remember)));
+        if !entering.data.is_empty() {
+            steps.push(Step::silent(Action::Remember));
+        }
         steps.push(
             Step::silent(Action::Configure(forward))
                 .undone_by_all(moving.way_back(entering, &old, copies)),
         );
-        steps.extend(
-            (self.is_tried() && moving.is_wanted() && !all.is_empty()).then(|| self.start()),
-        );
+        if self.is_tried() && moving.is_wanted() && !all.is_empty() {
+            steps.push(self.start());
+        }
         steps.push(Step::silent(Action::Commit));
         steps
     }
@@ -383,10 +398,14 @@ impl Change<'_> {
         let mut steps = Vec::from_iter(moving.adopt(leaving).filter(|_| self.fetches));
         steps.push(Step::silent(Action::Remember));
         steps.extend(moving.release(moving.node, leaving, !self.fetches));
-        steps.extend(self.runs_on.then(|| moving.start_plain(leaving)));
-        steps.extend((!self.is_tried()).then(|| {
-            if moving.is_wanted() { self.start() } else { moving.resume() }.with(Duty::Final)
-        }));
+        if self.runs_on {
+            steps.push(moving.start_plain(leaving));
+        }
+        if !self.is_tried() {
+            steps.push(
+                if moving.is_wanted() { self.start() } else { moving.resume() }.with(Duty::Final),
+            );
+        }
         let has_same_nodes = former.nodes.len() == role.nodes.len()
             && former.nodes.iter().all(|node| role.nodes.contains(node));
         steps.push(

@@ -41,7 +41,9 @@ pub(super) fn decide(
     repair: bool,
     job: &mut Job,
 ) -> Result<(), String> {
-    let (whole, name, renewed) = (role.whole(), role.group_name(s).clone(), renewed(s, role));
+    let whole = role.whole();
+    let name = role.group_name(s).clone();
+    let renewed = renewed(s, role);
     let guarded = with_todays_drop_ins(s, role);
     let mut problems = differences(&whole, &job.facts);
     let mut steps = Vec::new();
@@ -64,22 +66,29 @@ pub(super) fn decide(
                 .extend(lacks.iter().map(|lack| format!("on node {node}, {lack}: use --repair")));
             continue;
         }
-        prepared.extend((lacks.is_empty() && !is_exposed).then(|| node.clone()));
-        steps.extend(guarded.is_some().then(|| {
-            Step::run(node, "leave the units' restarts and enablement to systemd", Script::Install)
-        }));
-        steps.extend((!lacks.is_empty() || renewed.is_some()).then(|| whole.preparation(node)));
-        steps.extend(
-            (!lacks.is_empty() && !may_run)
-                .then(|| Step::run(node, "stop the application", Script::Stop)),
-        );
-        steps.extend(is_exposed.then(|| {
-            Step::run(
+        if lacks.is_empty() && !is_exposed {
+            prepared.push(node.clone());
+        }
+        if guarded.is_some() {
+            steps.push(Step::run(
+                node,
+                "leave the units' restarts and enablement to systemd",
+                Script::Install,
+            ));
+        }
+        if !lacks.is_empty() || renewed.is_some() {
+            steps.push(whole.preparation(node));
+        }
+        if !lacks.is_empty() && !may_run {
+            steps.push(Step::run(node, "stop the application", Script::Stop));
+        }
+        if is_exposed {
+            steps.push(Step::run(
                 node,
                 format!("set its own {} aside", whole.data.join(", ")),
                 Script::Role(Chore::SetAside),
-            )
-        }));
+            ));
+        }
     }
     if !problems.is_empty() {
         return Err(format!("not every possible owner is ready:\n{}", problems.join("\n")));
@@ -103,7 +112,9 @@ pub(super) fn decide(
         let more = format!(
             "Today's role file has other settings, which need a restart: see 'wolfpack role set {name} --dry-run'."
         );
-        steps.extend(needs_restart.then(|| Step::silent(Action::Say(more))));
+        if needs_restart {
+            steps.push(Step::silent(Action::Say(more)));
+        }
     }
     job.plan(steps.into_iter().chain([Occasion::Creation(name).step()]).collect());
     Ok(())

@@ -124,7 +124,8 @@ impl Plan<'_> {
     }
 
     fn read_group(&self) -> Option<Step> {
-        let (group, address) = (self.role.resource(READ), &self.role.read_address);
+        let group = self.role.resource(READ);
+        let address = &self.role.read_address;
         let requests = vec![
             Request::GroupCreate {
                 group: group.clone(),
@@ -183,7 +184,8 @@ impl Plan<'_> {
                 &role.nodes
             }),
         ];
-        let (name, nodes) = (&role.name, role.nodes.join(", "));
+        let name = &role.name;
+        let nodes = role.nodes.join(", ");
         let says =
             format!("create group '{name}' for nodes {nodes}, with the address {}", new.address);
         vec![
@@ -218,7 +220,9 @@ impl Plan<'_> {
         let copies = !role.data.is_empty() && bytes.is_some();
         steps.push(Step::on_failure(self.deletion()));
         steps.extend(moving.finish_copy(role, copies));
-        requests.extend((!role.data.is_empty()).then(|| moving.binding(&role.data, &[])));
+        if !role.data.is_empty() {
+            requests.push(moving.binding(&role.data, &[]));
+        }
         let mut says = "start the application in the group".to_owned();
         if !role.replicated.is_empty() && !role.changes.is_empty() {
             says += &format!(", and {}", role.changes);

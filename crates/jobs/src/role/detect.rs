@@ -68,9 +68,10 @@ pub(super) fn finish(file: &RoleFile, source: &str, job: &mut Job) -> Result<Val
             found.push(format!("{name}={value}"));
         }
     }
-    match found.is_empty() {
-        true => job.say("   the file's defaults apply"),
-        false => job.say(&format!("   found {}", found.join(", "))),
+    if found.is_empty() {
+        job.say("   the file's defaults apply");
+    } else {
+        job.say(&format!("   found {}", found.join(", ")));
     }
     Ok(new)
 }

@@ -60,7 +60,8 @@ fn present(s: &ClusterStatus, resource: &str, key: &str) -> Option<String> {
 
 /// What creates, and what deletes, the resources that `other` lacks.
 fn only_of(s: &ClusterStatus, whole: &Instance, other: &Instance) -> (Vec<Request>, Vec<Request>) {
-    let (mut names, mut creation) = (whole.resources(), whole.requests.clone());
+    let mut names = whole.resources();
+    let mut creation = whole.requests.clone();
     names.retain(|name| !other.resources().contains(name));
     creation.retain_mut(|request| match request {
         Request::ResourceCreate { resource, group, properties, .. } => {
@@ -81,9 +82,10 @@ fn only_of(s: &ClusterStatus, whole: &Instance, other: &Instance) -> (Vec<Reques
 
 impl Difference {
     pub(super) fn between(s: &ClusterStatus, former: &Instance, role: &Instance) -> Self {
-        let (old, new) = (former.whole(), role.whole());
-        let ((forward, undo), (backward, deletion)) =
-            (only_of(s, &new, &old), only_of(s, &old, &new));
+        let old = former.whole();
+        let new = role.whole();
+        let (forward, undo) = only_of(s, &new, &old);
+        let (backward, deletion) = only_of(s, &old, &new);
         let mut all = Self { forward, backward, ..Self::default() };
         all.describe(former, role);
         let after = settings(&new);
@@ -127,7 +129,10 @@ impl Difference {
     /// Keeps the paths that were added by hand. Nothing is restarted for this.
     fn list_of_files(&mut self, s: &ClusterStatus, old: &Instance, new: &Instance) {
         let [was, is] = [old, new].map(Instance::list_of_files);
-        let Some(group) = new.group(s).filter(|_| was != is) else { return };
+        let Some(group) = new.group(s) else { return };
+        if was == is {
+            return;
+        }
         let now = group.policy.get(files::PATHS).cloned().unwrap_or_default();
         let by_hand = files::items(&now).filter(|path| files::items(&was).all(|own| own != *path));
         let value = files::list(files::items(&is).chain(by_hand));
@@ -204,7 +209,8 @@ impl Difference {
                 names.into_iter().map(move |name| format!("{kind} {name}"))
             }))
         };
-        let (old, new) = (things(former), things(role));
+        let old = things(former);
+        let new = things(role);
         for (mark, these, those) in [('+', &new, &old), ('-', &old, &new)] {
             self.lines.extend(
                 these

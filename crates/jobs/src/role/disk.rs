@@ -120,7 +120,8 @@ pub(super) fn binding(
     paths: &[String],
     former: &[String],
 ) -> Request {
-    let (mut all, old) = (binds(role, paths), binds(role, former));
+    let mut all = binds(role, paths);
+    let old = binds(role, former);
     let now = role.given(s, "data").and_then(|r| r.properties.get(physical_disk::BINDS));
     for bind in now.into_iter().flat_map(|list| list.split(',')).map(|bind| bind.trim().to_owned())
     {
@@ -163,7 +164,8 @@ pub(super) fn problems(
 pub(super) fn mirror(s: &ClusterStatus, role: &Instance, new: &NewRole) -> Option<Step> {
     let Some(Storage::Mirror { mut on, .. }) = new.storage.clone() else { return None };
     on.sort_by_key(|copy| copy.node != role.nodes[0]);
-    let (disk, bytes) = (&new.group, new_mirror(s, new)?);
+    let disk = &new.group;
+    let bytes = new_mirror(s, new)?;
     let request = Request::MirrorCreate(NewMirror {
         disk: disk.clone(),
         on,
@@ -186,7 +188,8 @@ pub(super) fn mirror(s: &ClusterStatus, role: &Instance, new: &NewRole) -> Optio
 
 pub(super) fn steps(s: &ClusterStatus, role: &Instance, new: &NewRole) -> Vec<Step> {
     let Some(disk) = name(new) else { return Vec::new() };
-    let (moving, resource) = (Moving::new(s, role), role.resource("data"));
+    let moving = Moving::new(s, role);
+    let resource = role.resource("data");
     let create = |properties: Values| {
         vec![Request::ResourceCreate {
             resource: resource.clone(),
@@ -196,7 +199,8 @@ pub(super) fn steps(s: &ClusterStatus, role: &Instance, new: &NewRole) -> Vec<St
             depends_on: Vec::new(),
         }]
     };
-    let (raw, set) = (create([("disk".into(), disk.into())].into()), properties(role, disk));
+    let raw = create([("disk".into(), disk.into())].into());
+    let set = properties(role, disk);
     let says = format!("mount disk '{disk}' at {}", role.mount_point());
     let mut steps = Vec::from_iter(mirror(s, role, new));
     match new.storage {

@@ -42,9 +42,12 @@ impl Draft {
         let unit =
             word.rsplit_once('.').filter(|(_, ending)| ["service", "timer"].contains(ending));
         let (stem, role) = unit.unwrap_or((word, word));
-        let file = file::find(role).map_err(|why| match file::all().contains_key(role) {
-            true => why,
-            false => format!("{why}. A unit needs its ending, such as {word}.service"),
+        let file = file::find(role).map_err(|why| {
+            if file::all().contains_key(role) {
+                why
+            } else {
+                format!("{why}. A unit needs its ending, such as {word}.service")
+            }
         })?;
         if file.guest || !file.replicated.is_empty() {
             return Err(format!(
@@ -79,7 +82,7 @@ pub(super) fn expand(
     let mut all = Vec::new();
     for Draft { file, part, mut order } in drafts {
         let found = job.detected.get(&part).cloned();
-        let detection = Detection::of(&file, &order).filter(|_| found.is_none());
+        let detection = if found.is_none() { Detection::of(&file, &order) } else { None };
         order
             .parameters
             .extend(found.into_iter().flatten().map(|(name, value)| (name, value.into())));

@@ -79,10 +79,12 @@ pub(super) fn retreat(
     role: &Instance,
 ) -> (Vec<Step>, [Vec<Request>; 2]) {
     let servers = former.resource(SERVERS);
-    let Some(group) = role.group(s).filter(|_| former.is_everywhere() && !role.is_everywhere())
-    else {
+    let Some(group) = role.group(s) else {
         return Default::default();
     };
+    if !former.is_everywhere() || role.is_everywhere() {
+        return Default::default();
+    }
     let needs = |all: &[String]| Request::GroupSet {
         group: group.name.clone(),
         set: [(NEEDS.into(), all.join(","))].into(),

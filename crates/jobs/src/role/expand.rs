@@ -232,7 +232,9 @@ impl RoleFile {
                 text.ok_or_else(|| "expected a text, a whole number, true, false or names".into());
             let value =
                 text.and_then(|t| substitute(&t, values)).map_err(|why| self.wrong(field, &why))?;
-            all.extend((!value.is_empty()).then(|| (key.clone(), value)));
+            if !value.is_empty() {
+                all.insert(key.clone(), value);
+            }
         }
         Ok(all)
     }
@@ -255,7 +257,8 @@ impl RoleFile {
         }
         for (name, parameter) in &self.parameter {
             let name = name.get_ref();
-            let special = parameter.without_disk.as_ref().filter(|_| new.storage.is_none());
+            let special =
+                if new.storage.is_none() { parameter.without_disk.as_ref() } else { None };
             let default = special
                 .or(parameter.default.as_ref())
                 .filter(|text| text.get_ref() != "${subnet}" || has_clients(&all["subnet"]));
@@ -395,9 +398,10 @@ impl RoleFile {
 
 impl Instance {
     fn own_resource(&self, name: &str) -> String {
-        match self.part.is_empty() || GIVEN.contains(&name) {
-            true => self.resource(name),
-            false => self.resource(&format!("{}-{name}", self.part)),
+        if self.part.is_empty() || GIVEN.contains(&name) {
+            self.resource(name)
+        } else {
+            self.resource(&format!("{}-{name}", self.part))
         }
     }
 
@@ -406,7 +410,8 @@ impl Instance {
         let group = self.resource(SERVERS);
         if self.more_groups.is_empty() {
             self.more_groups.push(group.clone());
-            let (every, set) = (Some(self.nodes.join(",")), [(NEEDS.into(), group.clone())].into());
+            let every = Some(self.nodes.join(","));
+            let set = [(NEEDS.into(), group.clone())].into();
             self.requests.extend([
                 Request::GroupCreate { group: group.clone(), preferred: Vec::new(), every },
                 Request::GroupSet { group: self.name.clone(), set, expect: Values::new() },
@@ -416,7 +421,8 @@ impl Instance {
     }
 
     fn add(&mut self, name: &str, mut fields: Values, has_disk: bool) -> Result<(), String> {
-        let (resource, kind) = (self.own_resource(name), fields.remove("type").unwrap_or_default());
+        let resource = self.own_resource(name);
+        let kind = fields.remove("type").unwrap_or_default();
         let needs = fields.remove("depends_on").unwrap_or_default();
         let group = match fields.remove("every").as_deref() {
             Some("true") => self.servers(),

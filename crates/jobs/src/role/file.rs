@@ -249,7 +249,8 @@ fn vary(path: &Path, text: String) -> Result<String, String> {
 }
 
 fn text_of(path: &Path) -> Result<String, String> {
-    let (mut bytes, shown) = (Vec::new(), path.display());
+    let mut bytes = Vec::new();
+    let shown = path.display();
     let read = File::open(path).and_then(|file| file.take(BYTES_MAX + 1).read_to_end(&mut bytes));
     if read.map_err(|e| format!("cannot read {shown}: {e}"))? as u64 > BYTES_MAX {
         return Err(format!("{shown} is longer than {} KiB", BYTES_MAX >> 10));

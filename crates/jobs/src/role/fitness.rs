@@ -62,7 +62,8 @@ pub(super) fn differences(role: &Instance, all: &BTreeMap<String, Facts>) -> Vec
 
 /// The systems of two nodes, if they differ and so does a package that `model` has.
 fn other_system<'a>(facts: &'a Facts, model: &'a Facts) -> Option<(&'a String, &'a String)> {
-    let (own, other) = (facts.get("system")?, model.get("system")?);
+    let own = facts.get("system")?;
+    let other = model.get("system")?;
     let mut installed =
         model.iter().filter(|(fact, v)| fact.starts_with("package ") && !v.is_empty());
     (own != other && installed.any(|(fact, v)| facts.get(fact) != Some(v))).then_some((own, other))

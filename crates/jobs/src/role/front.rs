@@ -88,7 +88,8 @@ impl Instance {
             );
             if properties.contains_key("port") {
                 probe_port::read(&properties).map_err(|e| format!("{parameter}: {e}"))?;
-                let (resource, kind) = (format!("{group}-{PROBE}"), probe_port::NAME.into());
+                let resource = format!("{group}-{PROBE}");
+                let kind = probe_port::NAME.into();
                 self.requests.push(Request::ResourceCreate {
                     resource,
                     group,

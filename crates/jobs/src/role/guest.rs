@@ -53,8 +53,8 @@ fn volumes(role: &Instance, new: &NewRole) -> Vec<Volume> {
             .nth(index)
             .and_then(|text| text.parse().ok())
             .unwrap_or(0);
-        let (resource, mut order) =
-            (role.resource(if index == 0 { "data" } else { &disk.target }), with_disk(new, index));
+        let resource = role.resource(if index == 0 { "data" } else { &disk.target });
+        let mut order = with_disk(new, index);
         if let (1.., Some(Storage::Mirror { bytes: room, .. })) = (index, &mut order.storage) {
             (*room, order.group) =
                 (MIRROR_BYTES_MIN.max(bytes).next_multiple_of(4 << 20), resource.clone());
@@ -133,12 +133,14 @@ pub(super) fn open(
     volumes.iter().try_for_each(|volume| disk::check(s, &role, &volume.order))?;
     let devices =
         Vec::from_iter(volumes.iter().map(|volume| format!("/dev/wolfpack/{}", volume.resource)));
-    for request in role.requests.iter_mut().filter(|_| volumes.len() > 1) {
-        if let Request::ResourceCreate { kind, properties, depends_on, .. } = request
-            && kind == virtual_machine::NAME
-        {
-            properties.insert(OTHER_DISKS.into(), devices[1..].join(","));
-            depends_on.extend(volumes[1..].iter().map(|volume| volume.resource.clone()));
+    if volumes.len() > 1 {
+        for request in role.requests.iter_mut() {
+            if let Request::ResourceCreate { kind, properties, depends_on, .. } = request
+                && kind == virtual_machine::NAME
+            {
+                properties.insert(OTHER_DISKS.into(), devices[1..].join(","));
+                depends_on.extend(volumes[1..].iter().map(|volume| volume.resource.clone()));
+            }
         }
     }
     role.values.insert("guest_devices".into(), devices.join(","));
@@ -172,7 +174,9 @@ pub(super) fn problems(
 }
 
 pub(super) fn move_in(s: &ClusterStatus, role: &Instance, new: &NewRole) -> Vec<Step> {
-    let (moving, name, volumes) = (Moving::new(s, role), &role.name, volumes(role, new));
+    let moving = Moving::new(s, role);
+    let name = &role.name;
+    let volumes = volumes(role, new);
     let task = |says: &str, task| Step::run(moving.node, says, Script::Guest(task));
     let deletion = Step::new(format!("delete group '{name}'"), Action::DeleteGroup);
     let create =
@@ -251,9 +255,10 @@ pub(super) fn move_out(
     role: &Instance,
     order: &Removal,
 ) -> Result<Vec<Step>, String> {
-    let (moving, group) = (Moving::new(s, role), &order.group);
-    let (node, task) =
-        (moving.node, |says: &str, task| Step::run(moving.node, says, Script::Guest(task)));
+    let moving = Moving::new(s, role);
+    let group = &order.group;
+    let node = moving.node;
+    let task = |says: &str, task| Step::run(moving.node, says, Script::Guest(task));
     let guest = resources(s, group)
         .find(|r| r.kind == virtual_machine::NAME)
         .ok_or("the group has no guest; leave out --to")?;

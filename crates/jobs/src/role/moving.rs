@@ -156,11 +156,12 @@ impl<'a> Moving<'a> {
             )));
         }
         let outage = if node == self.node { "; the outage begins" } else { "" };
-        steps.extend(
-            (!entering.units.is_empty())
-                .then(|| Step::run(node, format!("stop the application{outage}"), Script::Stop)),
-        );
-        steps.extend(self.set_aside(node, entering, Chore::SetAside).filter(|_| node != self.node));
+        if !entering.units.is_empty() {
+            steps.push(Step::run(node, format!("stop the application{outage}"), Script::Stop));
+        }
+        if node != self.node {
+            steps.extend(self.set_aside(node, entering, Chore::SetAside));
+        }
         steps
     }
 
@@ -201,21 +202,23 @@ impl<'a> Moving<'a> {
         }
         let unbind = self.binding(former, &entering.data);
         let mut steps = vec![self.halt_with_disk()];
-        match copies {
-            true => steps.extend([
+        if copies {
+            steps.extend([
                 self.mount(vec![unbind]),
                 self.chore(
                     "bring back what the application has written to the disk",
                     Chore::CopyBack,
                 ),
-            ]),
-            false => steps.push(Step::silent(Action::Configure(vec![unbind]))),
+            ]);
+        } else {
+            steps.push(Step::silent(Action::Configure(vec![unbind])));
         }
         steps.into_iter().map(|step| step.with(Duty::Vital)).collect()
     }
 
     pub(super) fn conclusion(&self, entering: &Instance) -> Vec<Step> {
-        let (node, data) = (self.node, entering.data.join(", "));
+        let node = self.node;
+        let data = entering.data.join(", ");
         let original = format!(
             "Only the owner has {data} now. The original stays on node {node}, in {HOLDER} beside each."
         );
@@ -224,8 +227,8 @@ impl<'a> Moving<'a> {
         } else {
             "ask the application whether its settings are in force"
         };
-        let (confirm, asks) =
-            (self.chore(says, Chore::Confirm), !(says.is_empty() && data.is_empty()));
+        let confirm = self.chore(says, Chore::Confirm);
+        let asks = !(says.is_empty() && data.is_empty());
         (!data.is_empty())
             .then(|| Step::silent(Action::Say(original)))
             .into_iter()

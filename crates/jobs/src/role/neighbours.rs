@@ -85,7 +85,9 @@ pub(super) fn learn(role: &mut Instance, job: &Job) {
 
 /// What must be settled first. All else is said as a warning.
 pub(super) fn problems(entering: &Instance, wish: &NewRole, job: &mut Job) -> Vec<String> {
-    let (mut problems, mut named, all) = (Vec::new(), BTreeSet::new(), job.facts.clone());
+    let mut problems = Vec::new();
+    let mut named = BTreeSet::new();
+    let all = job.facts.clone();
     for (node, facts) in entering.nodes.iter().filter_map(|node| all.get_key_value(node)) {
         for (fact, text) in facts {
             match fact.split_once(' ').unwrap_or_default() {
@@ -108,13 +110,14 @@ pub(super) fn problems(entering: &Instance, wish: &NewRole, job: &mut Job) -> Ve
         {
             continue;
         }
-        let (there, here) = (number(&all, node, "bytes"), number(&all, source, "bytes"));
-        let more = match there > here + DATA_NOISE_BYTES {
-            true => Some(format!("{} of data and {source} has {}", size(there), size(here))),
-            false => all
-                .get(source)
+        let there = number(&all, node, "bytes");
+        let here = number(&all, source, "bytes");
+        let more = if there > here + DATA_NOISE_BYTES {
+            Some(format!("{} of data and {source} has {}", size(there), size(here)))
+        } else {
+            all.get(source)
                 .and_then(|model| own_file(facts, model))
-                .map(|file| format!("{file}, which differs or is missing on {source}")),
+                .map(|file| format!("{file}, which differs or is missing on {source}"))
         };
         problems.extend(more.map(|more| format!("node {node} has {more}: choose with --from")));
     }

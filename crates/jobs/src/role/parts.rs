@@ -232,7 +232,9 @@ impl Instance {
 
     /// With what several parts set at the address joined, and with the order that systemd had.
     fn all_requests(&self) -> Vec<Request> {
-        let (address, mut shared, mut all) = (self.resource("address"), Values::new(), Vec::new());
+        let address = self.resource("address");
+        let mut shared = Values::new();
+        let mut all = Vec::new();
         for request in self.members().flat_map(|role| &role.requests) {
             match request {
                 Request::ResourceSet { resource, set, .. } if *resource == address => {
@@ -257,7 +259,9 @@ impl Instance {
                 .filter(|(later, earlier)| later == resource && names.contains(earlier));
             let needs =
                 Vec::from_iter(depends_on.iter().chain(more.map(|(_, earlier)| earlier)).cloned());
-            all.extend((needs != *depends_on).then(|| set(resource, DEPENDS_ON, &needs.join(","))));
+            if needs != *depends_on {
+                all.push(set(resource, DEPENDS_ON, &needs.join(",")));
+            }
         }
         // The probe port opens last, and closes first.
         let probe = self.resource(super::front::PROBE);
@@ -409,10 +413,11 @@ impl Instance {
             return Err(format!("'{name}' already exists; choose another name"));
         }
         for other in others.iter().filter(|other| former.is_none() || other.name != self.name) {
-            let shared = self
-                .whole()
-                .shared_with(&other.whole())
-                .filter(|_| other.nodes.iter().any(|node| self.nodes.contains(node)));
+            let shared = if other.nodes.iter().any(|node| self.nodes.contains(node)) {
+                self.whole().shared_with(&other.whole())
+            } else {
+                None
+            };
             if let Some(what) =
                 shared.or_else(|| (other.name == self.name).then(|| self.name.clone()))
             {
@@ -437,6 +442,9 @@ impl Instance {
 }
 
 pub(super) fn unit_of(kind: &str, properties: &Values) -> Option<String> {
-    let unit = properties.get("unit").filter(|_| kind == generic_service::NAME)?;
+    let unit = properties.get("unit")?;
+    if kind != generic_service::NAME {
+        return None;
+    }
     Some(super::expand::with_ending(unit))
 }

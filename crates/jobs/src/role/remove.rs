@@ -107,7 +107,8 @@ pub(super) fn deletion(s: &ClusterStatus, role: &Instance) -> Option<Step> {
 
 fn move_out(s: &ClusterStatus, role: &Instance, order: &Removal) -> Vec<Step> {
     let moving = Moving::new(s, role);
-    let (group, node) = (order.group.clone(), moving.node.to_owned());
+    let group = order.group.clone();
+    let node = moving.node.to_owned();
     let arrived = Goal::Arrived { group: group.clone(), node: node.clone() };
     let mut steps = Vec::new();
     if role.group(s).is_some_and(|g| g.owner.as_ref() != Some(&node)) {
@@ -125,10 +126,9 @@ fn move_out(s: &ClusterStatus, role: &Instance, order: &Removal) -> Vec<Step> {
     steps.extend(moving.copy_out(role));
     steps.push(moving.pin().0);
     // It may have failed over just before it was pinned.
-    steps.extend(
-        (role.data.is_empty() || !role.replicated.is_empty())
-            .then(|| Step::change("", Vec::new(), arrived)),
-    );
+    if role.data.is_empty() || !role.replicated.is_empty() {
+        steps.push(Step::change("", Vec::new(), arrived));
+    }
     steps.extend(moving.finish_copy_out(role, &role.data));
     steps.push(Step::silent(Action::Commit));
     // Until the node has its data, the command can be repeated. From the start of its units it must not be.
@@ -170,7 +170,8 @@ fn move_out(s: &ClusterStatus, role: &Instance, order: &Removal) -> Vec<Step> {
 }
 
 fn removal(s: &ClusterStatus, role: &Instance) -> Vec<Step> {
-    let (moving, groups) = (Moving::new(s, role), role.groups(s));
+    let moving = Moving::new(s, role);
+    let groups = role.groups(s);
     let mut steps = Vec::from_iter(deletion(s, role));
     // After a failure the role stays known, so that the command can be repeated.
     steps.extend(
@@ -198,7 +199,9 @@ fn removal(s: &ClusterStatus, role: &Instance) -> Vec<Step> {
         s.groups.iter().filter(|g| groups.contains(&&g.name)).flat_map(|g| &g.instances);
     let good = instances
         .filter_map(|i| Some((i.replica.filter(|r| r.good)?.role == Role::Primary, &i.node)));
-    if let Some((_, node)) = good.max().filter(|_| !role.replicated.is_empty()) {
+    if let Some((_, node)) = good.max()
+        && !role.replicated.is_empty()
+    {
         end += &format!(" Its newest data is in {} on node {node}.", role.replicated.join(", "));
     }
     steps.extend([Action::Forget, Action::Say(end)].map(Step::silent));

@@ -108,11 +108,13 @@ pub(super) fn quoted(text: &str) -> String {
 pub(crate) fn replace_address(text: &str, old: &str, new: &str) -> String {
     let mut done = String::new();
     let mut end = 0;
-    for (at, _) in text.match_indices(old).filter(|_| !old.is_empty()) {
-        let goes_on = |c: char| c.is_ascii_hexdigit();
-        if !text[..at].ends_with(goes_on) && !text[at + old.len()..].starts_with(goes_on) {
-            done = done + &text[end..at] + new;
-            end = at + old.len();
+    if !old.is_empty() {
+        for (at, _) in text.match_indices(old) {
+            let goes_on = |c: char| c.is_ascii_hexdigit();
+            if !text[..at].ends_with(goes_on) && !text[at + old.len()..].starts_with(goes_on) {
+                done = done + &text[end..at] + new;
+                end = at + old.len();
+            }
         }
     }
     done + &text[end..]

@@ -22,9 +22,12 @@ fn first_entries(host: &Host, top: &str, depth: usize) -> Result<Vec<(String, St
     let mut queue = VecDeque::from([(Path::new(top).to_owned(), depth)]);
     while let Some((directory, depth)) = queue.pop_front() {
         for path in host.entries(&directory, NAMES_MAX + 1 - all.len())? {
-            let Some(stat) = host.stat(&path)?.filter(|_| !path.ends_with(HOLDER)) else {
+            let Some(stat) = host.stat(&path)? else {
                 continue;
             };
+            if path.ends_with(HOLDER) {
+                continue;
+            }
             all.push((path.to_string_lossy().into(), stat));
             if depth > 1 && stat.is_directory && !stat.is_link {
                 queue.push_back((path, depth - 1));

@@ -202,7 +202,8 @@ fn parameters(text: &str) -> Result<Vec<(String, String)>, PropertyError> {
         let (name, value) = part
             .split_once('=')
             .ok_or_else(|| bad("options", format!("'{}' is not NAME = VALUE", part.trim())))?;
-        let (name, value) = (name.trim(), value.trim());
+        let name = name.trim();
+        let value = value.trim();
         let good = |c: char| c.is_ascii_alphanumeric() || " :_-".contains(c);
         let whole = !value.contains(char::is_control) && !value.ends_with('\\');
         if name.is_empty() || !name.chars().all(good) || !whole {

@@ -95,9 +95,10 @@ fn checkpoint(unit: &str) -> Option<String> {
 }
 
 fn held(given: &BTreeMap<String, String>) -> Held {
-    match given.get("unit").is_some_and(|unit| unit.ends_with(".socket")) {
-        true => Held::Never("systemd would accept its connections during a hold"),
-        false => Held::Yes,
+    if given.get("unit").is_some_and(|unit| unit.ends_with(".socket")) {
+        Held::Never("systemd would accept its connections during a hold")
+    } else {
+        Held::Yes
     }
 }
 

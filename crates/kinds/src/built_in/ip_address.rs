@@ -82,11 +82,10 @@ pub fn is_none(given: &BTreeMap<String, String>) -> bool {
 }
 
 fn network(given: &BTreeMap<String, String>) -> Result<String, PropertyError> {
-    match is_none(given) {
-        true => {
-            accept(NAME, given).and_then(|()| valid_network(super::value(NAME, given, "network")))
-        }
-        false => Ok(read(given)?.network),
+    if is_none(given) {
+        accept(NAME, given).and_then(|()| valid_network(super::value(NAME, given, "network")))
+    } else {
+        Ok(read(given)?.network)
     }
 }
 

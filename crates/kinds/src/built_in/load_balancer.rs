@@ -168,7 +168,8 @@ pub fn read(given: &Given) -> Result<BalancerProperties, PropertyError> {
     accept(NAME, given)?;
     let get = |name: &str| value(NAME, given, name);
     let time = |name: &str| Duration::from_millis(get(name).parse().unwrap_or_default());
-    let (port, is_udp) = (get("port").parse().unwrap_or_default(), get("protocol") == "udp");
+    let port = get("port").parse().unwrap_or_default();
+    let is_udp = get("protocol") == "udp";
     let server_port = get("server_port").parse().unwrap_or(port);
     let fallback = Some(get("fallback"))
         .filter(|text| !text.is_empty())
@@ -215,12 +216,10 @@ fn agree(p: &BalancerProperties) -> Result<(), PropertyError> {
         return Err(bad("servers", format!("{server} is its own address")));
     }
     let all = || p.endpoints().map(|server| server.ip()).chain(p.addresses.iter().copied());
-    match all().any(|ip| ip.is_ipv4()) && all().any(|ip| ip.is_ipv6()) {
-        true => Err(bad(
-            "servers",
-            "they and its addresses mix IPv4 and IPv6; use one resource for each",
-        )),
-        false => Ok(()),
+    if all().any(|ip| ip.is_ipv4()) && all().any(|ip| ip.is_ipv6()) {
+        Err(bad("servers", "they and its addresses mix IPv4 and IPv6; use one resource for each"))
+    } else {
+        Ok(())
     }
 }
 

@@ -346,7 +346,8 @@ fn binds(text: &str, p: &DiskProperties) -> Result<Vec<(PathBuf, PathBuf)>, Prop
         let wrong = |why: &str| bad(BINDS, format!("'{entry}' {why}"));
         let (source, point) =
             entry.split_once('=').ok_or_else(|| wrong("is not DIRECTORY=PATH"))?;
-        let (source, point) = (Path::new(source.trim()), mount_point(BINDS, point.trim())?);
+        let source = Path::new(source.trim());
+        let point = mount_point(BINDS, point.trim())?;
         if !source.components().all(|c| matches!(c, Component::Normal(_))) {
             return Err(wrong("must begin with a path relative to mount_point, without '..'"));
         }

@@ -122,12 +122,13 @@ pub fn read(given: &Given) -> Result<ReplicaProperties, PropertyError> {
         let text = get(name, default);
         let path: PathBuf = PathBuf::from(text).components().collect();
         let is_odd = |c: char| c.is_control() || "'\"\\".contains(c);
-        match text.contains(is_odd)
+        if text.contains(is_odd)
             || path.components().any(|c| c == Component::ParentDir)
             || path.parent().is_none()
         {
-            true => Err(bad(name, "expected a path below / without '..', quotes and backslashes")),
-            false => Ok(path),
+            Err(bad(name, "expected a path below / without '..', quotes and backslashes"))
+        } else {
+            Ok(path)
         }
     };
     Ok(ReplicaProperties {

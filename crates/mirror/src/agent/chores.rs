@@ -57,7 +57,8 @@ impl Chores {
 
     /// The device is primary for it.
     pub(super) fn format(&mut self, mirror: &Mirror) -> Result<(), String> {
-        let (kind, name) = (mirror.blank.clone().unwrap_or_default(), mirror.name.clone());
+        let kind = mirror.blank.clone().unwrap_or_default();
+        let name = mirror.name.clone();
         let device = format!("/dev/drbd{}", mirror.plan.minor);
         let work = move || tool::make_file_system(&kind, &device, &name);
         let running = thread::Builder::new().name("mkfs".into()).spawn(work);
@@ -122,16 +123,20 @@ impl Chores {
         report: &mut Report,
     ) -> Result<(), String> {
         if let Some((bytes, running)) = self.filling.take_if(|(_, running)| running.is_finished()) {
-            match running.join().unwrap_or_else(|_| Err("the file system has not grown".into()))? {
-                true => report.filled_bytes = bytes,
-                false => self.postpone(now),
+            if running.join().unwrap_or_else(|_| Err("the file system has not grown".into()))? {
+                report.filled_bytes = bytes;
+            } else {
+                self.postpone(now);
             }
             return Ok(());
         }
         let due = mirror
             .unfilled_bytes()
             .filter(|b| (report.filled_bytes + 1..=status.bytes).contains(b));
-        if let Some(bytes) = due.filter(|_| status.device.in_use && self.filling.is_none()) {
+        if let Some(bytes) = due
+            && status.device.in_use
+            && self.filling.is_none()
+        {
             let minor = mirror.plan.minor;
             let running = thread::Builder::new().name("grow".into()).spawn(move || fill(minor));
             self.filling = Some((bytes, running.map_err(|e| e.to_string())?));
@@ -163,7 +168,8 @@ impl Chores {
         if own != 0 || status.traffic == Traffic::Comparing {
             return Ok(());
         }
-        let (begun, asked) = (self.comparing.take(), mirror.plan.comparisons);
+        let begun = self.comparing.take();
+        let asked = mirror.plan.comparisons;
         match begun {
             _ if !status.device.in_sync() => {}
             Some(number) => report.compared = number,

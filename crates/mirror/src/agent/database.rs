@@ -28,7 +28,8 @@ impl Database {
 
     /// All mirrors; none: this node cannot say now.
     pub(super) fn all(&self) -> Option<Vec<Entry>> {
-        let (mut all, mut after) = (Vec::new(), None);
+        let mut all = Vec::new();
+        let mut after = None;
         loop {
             let key = MIRRORS_KEY.into();
             match self.service.find(&Request::TreeList {
@@ -81,7 +82,8 @@ impl Database {
     /// takes long, and the keeper must not wait for it.
     pub(super) fn reporter(&self, name: &str, me: NodeId) -> std::io::Result<Sender<Report>> {
         let (reports, inbox) = mpsc::channel::<Report>();
-        let (database, name) = (self.clone(), name.to_owned());
+        let database = self.clone();
+        let name = name.to_owned();
         let work = move || {
             let mut left = None;
             loop {

@@ -113,13 +113,20 @@ pub fn run(config: Config, configure: &dyn Fn() -> Result<Config, String>) -> io
     let listener = UnixListener::bind(hold::socket())?;
     let database = Database { service: wolfpack_client::Service::of_node(&config.run_dir) };
     let (events, inbox) = mpsc::channel();
-    let (to_stop, to_serve, to_watch) = (events.clone(), events.clone(), events);
+    let to_stop = events.clone();
+    let to_serve = events.clone();
+    let to_watch = events;
     spawn("signals", move || drop((stops.wait(), to_stop.send(Event::Stop))))?;
     spawn("socket", move || listen(&listener, &to_serve))?;
     let watched = database.clone();
     spawn("watch", move || follow(&watched, &to_watch))?;
-    let (workers, complaints) = (BTreeMap::new(), BTreeMap::new());
-    let mut agent = Agent { database, configure, config, workers, complaints };
+    let mut agent = Agent {
+        database,
+        configure,
+        config,
+        workers: BTreeMap::new(),
+        complaints: BTreeMap::new(),
+    };
     let mut read_at = std::time::Instant::now();
     loop {
         if std::time::Instant::now() >= read_at {
@@ -224,15 +231,17 @@ impl Agent<'_> {
         if let Ok(config) = (self.configure)() {
             self.config.nodes = config.nodes;
         }
-        let (name, minor, copy) =
-            (mirror.name.clone(), mirror.plan.minor, mirror.plan.copies[own].id);
+        let name = mirror.name.clone();
+        let minor = mirror.plan.minor;
+        let copy = mirror.plan.copies[own].id;
         // The device of a copy that was replaced, or of a former mirror, is not this one's.
         let made = mirror.reports[own].as_ref().is_some_and(|report| report.made);
         if !made && devices().contains(&minor) {
             take_down(minor).map_err(|e| e.to_string())?;
         }
         let worker = Worker::new(self.database.clone(), self.config.clone(), mirror, own);
-        let (worker, (news, inbox)) = (worker.map_err(|e| e.to_string())?, mpsc::channel());
+        let worker = worker.map_err(|e| e.to_string())?;
+        let (news, inbox) = mpsc::channel();
         let thread = spawn("copy", move || worker.run(&inbox)).map_err(|e| e.to_string())?;
         self.workers.insert(minor, Running { name, copy, news: Some(news), thread });
         Ok(())

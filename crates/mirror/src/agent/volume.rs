@@ -263,7 +263,10 @@ impl Place {
     }
 
     fn small_snapshot(&self, path: &str) -> Option<String> {
-        let percent = percent_full(path).filter(|_| !self.has_room_for_all(path))?;
+        let percent = percent_full(path)?;
+        if self.has_room_for_all(path) {
+            return None;
+        }
         Some(format!(
             "the snapshot {path} is {percent:.0} % full, and is lost at 100 %: copy out what you \
              need, and remove it"

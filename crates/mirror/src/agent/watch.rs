@@ -28,7 +28,8 @@ pub(super) struct Watch {
 impl Watch {
     pub(super) fn start(place: &Place) -> io::Result<Self> {
         let watch = Self { reading_since: Arc::default(), warnings: Arc::default() };
-        let (since, path) = (Arc::downgrade(&watch.reading_since), place.path().to_owned());
+        let since = Arc::downgrade(&watch.reading_since);
+        let path = place.path().to_owned();
         spawn("read", move || {
             while let Some(since) = since.upgrade() {
                 *lock(&since) = Some(Instant::now());
@@ -39,7 +40,8 @@ impl Watch {
                 thread::sleep(READ);
             }
         })?;
-        let (warnings, place) = (Arc::downgrade(&watch.warnings), place.clone());
+        let warnings = Arc::downgrade(&watch.warnings);
+        let place = place.clone();
         spawn("warn", move || {
             // The first look comes after the volume is attached.
             thread::sleep(HANGS_AFTER);

@@ -25,8 +25,8 @@ pub(super) fn order() {
         if known || !about.lines().any(|line| line == "DEVTYPE=wireguard") {
             continue;
         }
-        let (unit, after) =
-            (format!("--unit={unit}"), format!("--property=After=wg-quick@{name}.service"));
+        let unit = format!("--unit={unit}");
+        let after = format!("--property=After=wg-quick@{name}.service");
         let before = "--property=Before=wolfpack-mirror.service";
         let args = ["--no-block", "--remain-after-exit", &unit, &after, before, "true"];
         if let Err(why) = run("systemd-run", &args) {

@@ -97,7 +97,9 @@ impl Worker {
         mirror: Mirror,
         own: usize,
     ) -> std::io::Result<Self> {
-        let (name, minor, copy) = (&mirror.name, mirror.plan.minor, &mirror.plan.copies[own]);
+        let name = &mirror.name;
+        let minor = mirror.plan.minor;
+        let copy = &mirror.plan.copies[own];
         let known = mirror.reports[own].clone().unwrap_or_default();
         let place = Place::new(name, minor, copy);
         let identity = Identity::new().map_err(std::io::Error::other)?;
@@ -261,12 +263,14 @@ impl Worker {
 
     /// DRBD ignores the sector size of its peer, so a small write of the other node would fail here.
     fn larger_sectors(&self) -> Option<String> {
-        let (own, peer) =
-            (self.reports.now.sector_bytes, self.mirror.reports[1 - self.own].as_ref()?);
-        (1..own).contains(&peer.sector_bytes).then(|| {
-            let (path, peer) = (self.place.path(), peer.sector_bytes);
-            format!("{path} has sectors of {own} bytes, and the other copy of {peer}")
-        })
+        let own = self.reports.now.sector_bytes;
+        let peer = self.mirror.reports[1 - self.own].as_ref()?;
+        if !(1..own).contains(&peer.sector_bytes) {
+            return None;
+        }
+        let path = self.place.path();
+        let peer = peer.sector_bytes;
+        Some(format!("{path} has sectors of {own} bytes, and the other copy of {peer}"))
     }
 
     fn line(&self) -> Line {
@@ -320,7 +324,8 @@ impl Worker {
 
     /// One look and one step; how long to wait before the next.
     fn turn(&mut self, drbd: &Drbd) -> Result<Duration, String> {
-        let (now, minor) = (boottime(), self.minor());
+        let now = boottime();
+        let minor = self.minor();
         let status = drbd.status().map_err(|e| e.to_string())?;
         if let Some(other) = status.as_ref().filter(|s| s.resource != self.resource) {
             let why = format!("/dev/drbd{minor} belongs to DRBD's resource '{}'", other.resource);
@@ -376,8 +381,11 @@ impl Worker {
         if facts.stopping {
             return Ok(SOON);
         }
-        if let Some(status) = status.as_ref().filter(|_| !facts.hangs) {
-            let (report, mirror) = (&mut self.reports.now, &self.mirror);
+        if let Some(status) = status.as_ref()
+            && !facts.hangs
+        {
+            let report = &mut self.reports.now;
+            let mirror = &self.mirror;
             self.chores.tend(now, (mirror, self.own), status, report, drbd, &self.place);
             self.stale |= self.chores.finish(mirror, status, &self.database);
         }
@@ -400,7 +408,7 @@ impl Worker {
             counters: Counters::of(self.minor()),
             wall_s: wall_s(),
         };
-        let sectors = self.larger_sectors().filter(|_| status.is_some());
+        let sectors = if status.is_some() { self.larger_sectors() } else { None };
         let sectors = sectors.map(|why| format!("{why}: smaller writes fail here"));
         self.reports.now.warnings = self.watch.warnings().into_iter().chain(sectors).collect();
         if status.is_some_and(|s| s.device.peer_disk().is_none()) {
@@ -408,7 +416,9 @@ impl Worker {
         }
         // A node that has given up its lease has only the journal.
         let alarm = self.reports.alarm(beside);
-        if let Some(what) = alarm.as_ref().filter(|_| alarm != self.alarm) {
+        if let Some(what) = alarm.as_ref()
+            && alarm != self.alarm
+        {
             tracing::error!(mirror = self.mirror.name, "{what}");
         }
         self.alarm = alarm;

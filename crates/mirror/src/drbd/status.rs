@@ -58,7 +58,8 @@ impl Status {
     }
 
     pub(super) fn read(answer: &[u8], in_use: bool) -> Option<Self> {
-        let (context, info) = (find(answer, CONTEXT)?, find(answer, STATE_INFO)?);
+        let context = find(answer, CONTEXT)?;
+        let info = find(answer, STATE_INFO)?;
         let state = word(find(info, 2)?, 0)?;
         let bits = |from: u32, count: u32| (state >> from) & ((1 << count) - 1);
         let number = |kind| find(info, kind).and_then(|n| long(n, 0)).unwrap_or(0);

@@ -15,8 +15,8 @@ pub(super) struct Pace {
 
 impl Pace {
     pub(super) const fn new(first_s: u64, longest_s: u64) -> Self {
-        let (first, longest) = (Duration::from_secs(first_s), Duration::from_secs(longest_s));
-        Self { first, longest, pause: first, next: Instant::ZERO }
+        let first = Duration::from_secs(first_s);
+        Self { first, longest: Duration::from_secs(longest_s), pause: first, next: Instant::ZERO }
     }
 
     /// Whether an attempt is due, which then counts as made.

@@ -21,7 +21,7 @@ impl Keeper {
         if f.standing.repair && self.sole(f) {
             return Some(Self::record(f, f.standing.good));
         }
-        let peer = device.peer_disk().filter(|_| device.primary && !device.frozen);
+        let peer = if device.primary && !device.frozen { device.peer_disk() } else { None };
         let good = device.disk == Disk::UpToDate && f.standing.good.has(self.me) && !f.failed;
         // The next meeting sends the blocks that differ, from the copy with a generation of its own.
         let anew = f.other_line || self.repairs;
@@ -30,9 +30,10 @@ impl Keeper {
         };
         let hangs = f.peer_hangs && self.rules.holds(Rule::MirrorHangs);
         (peer == Disk::Diskless || hangs || anew).then(|| {
-            match self.may_go_alone(f, Rule::MirrorFreeze) {
-                true => Step::Part,
-                false => Self::record(f, Good::Only(self.me)),
+            if self.may_go_alone(f, Rule::MirrorFreeze) {
+                Step::Part
+            } else {
+                Self::record(f, Good::Only(self.me))
             }
         })
     }

@@ -194,13 +194,15 @@ fn message(incident: &Incident<'_>, groups: &Groups<'_>) -> Message {
     if incident.groups.len() > parts.len() {
         parts.push(format!("{} more groups", incident.groups.len() - parts.len()));
     }
-    let online_us = incident.online_us().filter(|_| is_over(incident, groups));
+    let online_us = if is_over(incident, groups) { incident.online_us() } else { None };
     parts.extend(
         online_us
             .map(|at| format!("after {}", clock::span(at.saturating_sub(incident.began_us())))),
     );
     let count = incident.failures().count();
-    parts.extend((count > 1).then(|| format!("with {count} failures")));
+    if count > 1 {
+        parts.push(format!("with {count} failures"));
+    }
     let because = owner.and_then(|e| match &e.event.kind {
         EventKind::GroupOwner { because, .. } => Some(because.as_str()),
         _ => None,

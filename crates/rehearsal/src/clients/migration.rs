@@ -14,11 +14,15 @@ use crate::firewall::Target;
 impl Clients<'_> {
     /// On every node. Returns the addresses at which the owner should get an answer.
     pub(crate) fn try_migration(&mut self, owner: &str) -> Invitations {
-        let (config, mut invitations) = (self.machine.config.clone(), Invitations::new());
-        let (peers, mut shut_out, mut closed) = (&self.subject.peers, Vec::new(), None);
+        let config = self.machine.config.clone();
+        let mut invitations = Invitations::new();
+        let peers = &self.subject.peers;
+        let mut shut_out = Vec::new();
+        let mut closed = None;
         let has_guest = self.subject.has_guest;
         for peer in config.nodes.values().filter(|node| has_guest && peers.contains(&&node.name)) {
-            let (mut open, mut last) = (Invitations::new(), None);
+            let mut open = Invitations::new();
+            let mut last = None;
             for (network, address) in port::addresses(&config) {
                 let Some(&from) = peer.addresses.get(&network.id) else { continue };
                 let target = *last.insert(Target { address, is_udp: false });
@@ -35,7 +39,9 @@ impl Clients<'_> {
             }
         }
         if let Some(target) = closed {
-            let (node, port, peers) = (&config.name, name(target), shut_out.join(" and "));
+            let node = &config.name;
+            let port = name(target);
+            let peers = shut_out.join(" and ");
             let what = format!(
                 "the firewall of node '{node}' has {port} closed for {peers}, so the running \
                  guest cannot migrate there"
@@ -56,8 +62,8 @@ impl Clients<'_> {
         let own_port = self.machine.config.port;
         let is_up = |to: &SocketAddr| self.machine.is_answered(SocketAddr::new(to.ip(), own_port));
         if let Some(address) = addresses.find(is_up) {
-            let (owner, port) =
-                (&self.machine.config.name, name(Target { address, is_udp: false }));
+            let owner = &self.machine.config.name;
+            let port = name(Target { address, is_udp: false });
             let what = format!(
                 "{port} of node '{node}' does not answer node '{owner}', so the running guest \
                  cannot migrate there"

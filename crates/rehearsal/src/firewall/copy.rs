@@ -66,7 +66,9 @@ fn configure(interface: &str, addresses: &BTreeSet<IpAddr>) -> Result<()> {
 
 impl<'a> Copy<'a> {
     fn new(question: &'a Question, others: &BTreeSet<String>) -> Result<Self> {
-        let (client, node, interface) = (new_namespace()?, new_namespace()?, &question.interface);
+        let client = new_namespace()?;
+        let node = new_namespace()?;
+        let interface = &question.interface;
         let far = format!("/proc/{}/fd/{}", std::process::id(), client.as_raw_fd());
         // The kernel takes a second for the carrier if both ends have one index.
         let mut links = format!(
@@ -131,7 +133,9 @@ impl<'a> Copy<'a> {
             socket.bind(&SocketAddr::new(source, 0).into())?;
             // Only the arrival counts.
             let _ = socket.connect(&target.address.into()).and_then(|()| socket.send(&[0]));
-            attempts.extend((!target.is_udp).then_some(((target, source), socket)));
+            if !target.is_udp {
+                attempts.push(((target, source), socket));
+            }
         }
         setns(&self.node, CloneFlags::CLONE_NEWNET)?;
         thread::sleep(DELIVERY);

@@ -111,12 +111,14 @@ fn is_reachable(path: &Path) -> bool {
 /// is equal only then.
 fn place_on_host(path: &Path) -> Option<String> {
     static BOOT: LazyLock<Option<u64>> = LazyLock::new(|| {
-        let kernel = fs::read_to_string("/proc/stat")
-            .ok()
-            .filter(|_| Path::new("/run/systemd/container").exists())?;
+        let kernel = fs::read_to_string("/proc/stat").ok()?;
+        if !Path::new("/run/systemd/container").exists() {
+            return None;
+        }
         Some(super::processes::number(&kernel, "btime"))
     });
-    let (boot, about) = ((*BOOT)?, fs::metadata(path).ok()?);
+    let boot = (*BOOT)?;
+    let about = fs::metadata(path).ok()?;
     Some(format!("{boot} {} {}", about.dev(), about.ino()))
 }
 

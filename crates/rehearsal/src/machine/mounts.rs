@@ -72,8 +72,12 @@ impl Mounts {
             listed("/proc/self/mounts", point).filter(|fields| fields[2] != "autofs" && !hangs)?;
         let mut all = state([(aspect::TYPE, fields[2].trim_end_matches('4'))]);
         // The names of devices differ between nodes.
-        all.extend((!fields[0].starts_with("/dev/")).then(|| ("source".into(), fields[0].clone())));
-        all.extend(fields[3].starts_with("rw").then(|| (aspect::ROOM.into(), "yes".into())));
+        if !fields[0].starts_with("/dev/") {
+            all.push(("source".into(), fields[0].clone()));
+        }
+        if fields[3].starts_with("rw") {
+            all.push((aspect::ROOM.into(), "yes".into()));
+        }
         Some(all)
     }
 }

@@ -82,11 +82,10 @@ impl Observer<'_> {
         let is_script = ["sh", "py"].contains(&&*extension)
             || path.metadata().is_ok_and(|about| about.permissions().mode() & 0o100 != 0);
         // A package's script names what its package depends on, and much that it does without.
-        let is_searched = match is_script {
-            true => path
-                .canonicalize()
-                .is_ok_and(|real| self.machine.packages.owner_of(&real).is_none()),
-            false => path.starts_with("/etc") || EXTENSIONS.contains(&&*extension),
+        let is_searched = if is_script {
+            path.canonicalize().is_ok_and(|real| self.machine.packages.owner_of(&real).is_none())
+        } else {
+            path.starts_with("/etc") || EXTENSIONS.contains(&&*extension)
         };
         let Some(file) = is_searched.then(|| self.machine.files.text(path)).flatten() else {
             return;
@@ -95,7 +94,8 @@ impl Observer<'_> {
         let Some(plain) = file.plain.as_ref().filter(|plain| !plain.contains("-----BEGIN ")) else {
             return;
         };
-        let (because, travels) = (format!("named in {}", path.display()), self.travels(path));
+        let because = format!("named in {}", path.display());
+        let travels = self.travels(path);
         let is_shell = extension == "sh"
             || plain
                 .lines()

@@ -91,8 +91,9 @@ impl Observer<'_> {
             fs::canonicalize(path).and_then(|real| Ok((fs::metadata(&real)?, real)))
         else {
             // A log may be opened only now and then.
-            if let Some(above) =
-                path.parent().filter(|_| text::is_output(name_of(path)) && !self.travels(path))
+            if let Some(above) = path.parent()
+                && text::is_output(name_of(path))
+                && !self.travels(path)
             {
                 self.output(above, false, because);
             }
@@ -122,9 +123,10 @@ impl Observer<'_> {
         // Another node need not have the same target: certbot numbers its files.
         let outer = self.outside(path).unwrap_or_else(|| real.clone());
         if about.file_type().is_socket() {
-            match self.machine.sockets().unix(&real).is_some_and(|inode| !self.comes_along(inode)) {
-                true => drop(self.want(thing(Kind::Socket, &outer), &[], false, because)),
-                false => self.output(&real.with_file_name(""), false, because),
+            if self.machine.sockets().unix(&real).is_some_and(|inode| !self.comes_along(inode)) {
+                drop(self.want(thing(Kind::Socket, &outer), &[], false, because))
+            } else {
+                self.output(&real.with_file_name(""), false, because)
             }
         } else if about.is_dir() {
             self.directory(&outer, &about, how, because);
@@ -209,7 +211,8 @@ impl Observer<'_> {
             return;
         }
         let packages = &self.machine.packages;
-        let (package, is_vital) = (packages.owner_of(real).cloned(), how < Use::Named);
+        let package = packages.owner_of(real).cloned();
+        let is_vital = how < Use::Named;
         if packages.stamp.is_none() && real.starts_with("/usr") && !real.starts_with("/usr/local") {
             self.found
                 .unknown

@@ -119,22 +119,21 @@ impl Observer<'_> {
 
     /// Without root an application cannot open a log that somebody else has left behind.
     pub(super) fn logs(&mut self, all: &[Process]) {
-        for process in all
-            .iter()
-            .filter(|_| all.iter().all(|process| process.user != 0 && !process.is_confined))
-        {
-            for path in process
-                .open
-                .iter()
-                .filter(|open| open.number > 2)
-                .map(|open| &open.target)
-                .filter(|path| text::is_output(files::name_of(path)))
-            {
-                if !self.travels(path)
-                    && !self.machine.mounts.hangs(path)
-                    && path.metadata().is_ok_and(|about| about.uid() == process.user)
+        if all.iter().all(|process| process.user != 0 && !process.is_confined) {
+            for process in all.iter() {
+                for path in process
+                    .open
+                    .iter()
+                    .filter(|open| open.number > 2)
+                    .map(|open| &open.target)
+                    .filter(|path| text::is_output(files::name_of(path)))
                 {
-                    self.want(thing(Kind::Log, path), &[], false, "open for writing");
+                    if !self.travels(path)
+                        && !self.machine.mounts.hangs(path)
+                        && path.metadata().is_ok_and(|about| about.uid() == process.user)
+                    {
+                        self.want(thing(Kind::Log, path), &[], false, "open for writing");
+                    }
                 }
             }
         }
@@ -142,11 +141,12 @@ impl Observer<'_> {
 
     pub(super) fn account(&mut self, process: &Process, because: &str) {
         let user = User::from_uid(process.user.into()).ok().flatten();
-        let Some(user) =
-            user.filter(|_| process.user != 0 && !DYNAMIC_USERS.contains(&process.user))
-        else {
+        let Some(user) = user else {
             return;
         };
+        if process.user == 0 || DYNAMIC_USERS.contains(&process.user) {
+            return;
+        }
         let of_user = format!("a file of user {}", user.name);
         for (name, aspects) in [
             (".pgpass", &[aspect::MODE][..]),

@@ -34,7 +34,8 @@ impl Attribute<'_> {
         if self.get(&cluster.view).as_deref() == text {
             return Ok(());
         }
-        let (key, name) = (cluster.key.clone(), self.value_name());
+        let key = cluster.key.clone();
+        let name = self.value_name();
         cluster.write(match text {
             Some(text) => set(key, &name, &(text, cluster.view.incarnation(self.node))),
             None => TreeOp::DeleteValue { key, name },

@@ -30,7 +30,8 @@ impl Notice {
     /// Their names without the prefix. The action itself gets only the lists.
     pub(super) fn variables(&self, resource: &str, notifies: bool) -> Vec<(String, String)> {
         let Self { promoted, unpromoted, .. } = self;
-        let (active, node) = ([&promoted[..], unpromoted].concat(), [self.node.clone()]);
+        let active = [&promoted[..], unpromoted].concat();
+        let node = [self.node.clone()];
         let roles = [
             ("active", &active),
             ("master", promoted),
@@ -69,7 +70,8 @@ impl Instance<'_> {
                 .map(|(name, _)| name.clone())
                 .collect()
         };
-        let (promoted, unpromoted) = (with(Role::Primary), with(Role::Standby));
+        let promoted = with(Role::Primary);
+        let unpromoted = with(Role::Standby);
         Notice {
             number: 0,
             is_done: false,
@@ -95,7 +97,8 @@ impl Instance<'_> {
         self.report.notice = Some(Notice { number, ..notice.clone() });
         self.cluster.publish(&self.report);
         self.notify(&notice)?;
-        let (mut time, me) = (Stopwatch::default(), &self.setup.node_name);
+        let mut time = Stopwatch::default();
+        let me = &self.setup.node_name;
         let lacks = |peer: &&Peer| {
             peer.report.shown.role != Role::Stopped && peer.report.heard.get(me) != Some(&number)
         };

@@ -63,7 +63,8 @@ pub(super) fn install(setup: &Setup) -> Result<PathBuf> {
 }
 
 fn parse<'a>(arguments: &[&'a str]) -> Result<Options<'a>> {
-    let (mut options, mut rest) = (Options::new(), arguments.iter().copied().peekable());
+    let mut options = Options::new();
+    let mut rest = arguments.iter().copied().peekable();
     while let Some(argument) = rest.next() {
         let (name, value) =
             argument.split_once('=').map_or((argument, None), |(name, value)| (name, Some(value)));
@@ -89,7 +90,8 @@ fn parse<'a>(arguments: &[&'a str]) -> Result<Options<'a>> {
 
 /// Waits out a regroup, which an agent would take for a missing attribute or a failure.
 fn with_cluster<T>(setup: &Setup, work: impl Fn(&mut Cluster<'_>) -> Result<T>) -> Result<T> {
-    let (mut cluster, mut time) = (Cluster::new(setup), Stopwatch::default());
+    let mut cluster = Cluster::new(setup);
+    let mut time = Stopwatch::default();
     loop {
         match cluster.read().and_then(|()| work(&mut cluster)) {
             Err(_) if time.elapsed() < PATIENCE => std::thread::sleep(Duration::from_millis(100)),
@@ -129,7 +131,8 @@ pub(crate) fn run(setup: &Setup, tool: &str, arguments: &[&str]) -> Result<ExitC
 
 /// What to print; none if the attribute is not set.
 fn attribute(setup: &Setup, tool: &str, options: &Options<'_>) -> Result<Option<String>> {
-    let (get, has) = (|name| options.get(name).copied(), |name| options.contains_key(name));
+    let get = |name| options.get(name).copied();
+    let has = |name| options.contains_key(name);
     let store = |attribute: Attribute<'_>, text| {
         with_cluster(setup, |cluster| attribute.set(cluster, text)).map(|()| Some(String::new()))
     };
@@ -146,7 +149,8 @@ fn attribute(setup: &Setup, tool: &str, options: &Options<'_>) -> Result<Option<
         };
     }
     let scored = get("-p").filter(|name| !name.is_empty()).unwrap_or(&setup.resource);
-    let (is_attrd, score) = (tool == "attrd_updater", score_name(scored));
+    let is_attrd = tool == "attrd_updater";
+    let score = score_name(scored);
     let is_score = tool == "crm_master" || has("-p") && !is_attrd;
     let scope = match get("-l").or_else(|| get("-t")) {
         Some(scope) => scope,

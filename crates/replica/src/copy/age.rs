@@ -118,7 +118,8 @@ impl Ageing {
 
     fn start(&mut self, site: &Site<'_>) -> Result<()> {
         let (inside, note, mut age) = site.open_ages()?;
-        let (known, trouble) = (Arc::clone(&site.age), Arc::clone(&self.trouble));
+        let known = Arc::clone(&site.age);
+        let trouble = Arc::clone(&self.trouble);
         let (steps, due) = sync_channel(1);
         let thread = std::thread::spawn(move || {
             // The last step follows the server's last write.

@@ -88,8 +88,12 @@ impl Driver<'_> {
         let Comparison { question, position, .. } = &mut self.comparison;
         question.take_if(|question| !is_due || question.occasion != occasion);
         if is_due && question.is_none() {
-            let (position, age) = (position.clone(), Stopwatch::default());
-            *question = Some(Question { number: random()?, occasion, position, age });
+            *question = Some(Question {
+                number: random()?,
+                occasion,
+                position: position.clone(),
+                age: Stopwatch::default(),
+            });
         }
         if is_due && self.process.is_some() && self.verdict() != Verdict::Whole {
             self.comparison.verdict = self.judge(record, source);
@@ -134,7 +138,8 @@ impl Driver<'_> {
         if !self.forgets() {
             return Some(false);
         }
-        let (source, question) = (source?, self.comparison.question.as_ref()?);
+        let source = source?;
+        let question = self.comparison.question.as_ref()?;
         let primary = self.answer_of(source)?;
         Some(question.position.as_ref().is_none_or(|own| own.exceeds(primary)))
     }
@@ -143,11 +148,14 @@ impl Driver<'_> {
     pub(super) fn report_comparison(&mut self) {
         let peers = self.cluster.view.peers.iter();
         let questions: Vec<_> = peers.filter_map(|peer| peer.report.question).collect();
-        let position = self.run.look.contents.as_ref().filter(|_| self.run.silence.is_none());
+        let position =
+            if self.run.silence.is_none() { self.run.look.contents.as_ref() } else { None };
         let report = &mut self.report;
         report.question = self.comparison.question.as_ref().map(|question| question.number);
         report.answer.take_if(|answer| answer.questions != questions || position.is_none());
-        if let Some(position) = position.filter(|_| !questions.is_empty()) {
+        if let Some(position) = position
+            && !questions.is_empty()
+        {
             report.answer.get_or_insert_with(|| Answer { questions, position: position.clone() });
         }
     }

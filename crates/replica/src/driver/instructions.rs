@@ -11,8 +11,8 @@ use super::{Driver, LEISURE};
 impl Driver<'_> {
     /// Returns whether another turn is due at once.
     pub(super) fn obey(&mut self, record: &Record) -> Result<bool> {
-        let (me, is_primary) =
-            (self.site.setup.node, matches!(self.server, Server::Primary { .. }));
+        let me = self.site.setup.node;
+        let is_primary = matches!(self.server, Server::Primary { .. });
         if is_primary {
             self.end_switches(record);
         }
@@ -41,7 +41,8 @@ impl Driver<'_> {
 
     /// A switch to another synchronous standby ends when that is good, or has stopped to follow.
     fn end_switches(&mut self, record: &Record) {
-        let (view, look) = (&self.cluster.view, &self.run.look);
+        let view = &self.cluster.view;
+        let look = &self.run.look;
         let has_ended = |node: &&NodeId| {
             view.instruction(**node) == Some(Instruction::Synchronous)
                 && (record.is_good(**node) || !look.standbys.contains(node))

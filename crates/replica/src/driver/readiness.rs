@@ -34,17 +34,19 @@ impl Lag {
 
 impl Driver<'_> {
     pub(super) fn promotion_cost(&self, record: Option<&Record>) -> Option<PromotionCost> {
-        let (look, view) = (&self.run.look, &self.cluster.view);
+        let look = &self.run.look;
+        let view = &self.cluster.view;
         let is_standby = matches!(self.server, Server::Standby { .. });
         let primary = view.peer(self.source(record.filter(|_| is_standby)?)?)?;
-        let lag = self.run.lag.is_long.then(|| match look.is_blocked {
-            true => {
+        let lag = self.run.lag.is_long.then(|| {
+            if look.is_blocked {
                 "a reader keeps it from applying the log; a failover would end that reader".into()
+            } else {
+                format!(
+                    "it is more than {} s behind in applying the log, which delays its promotion",
+                    LAG_MAX.as_secs()
+                )
             }
-            false => format!(
-                "it is more than {} s behind in applying the log, which delays its promotion",
-                LAG_MAX.as_secs()
-            ),
         });
         let mut slots = primary.report.failover_slots.iter();
         let lost = slots.find(|slot| !look.failover_slots.contains(slot)).map(|slot| {
@@ -52,7 +54,7 @@ impl Driver<'_> {
                 "it would lose the logical slot '{slot}', which it can copy only while the consumer reads"
             )
         });
-        let login = self.run.audited.clone().filter(|_| self.run.login_fails);
+        let login = if self.run.login_fails { self.run.audited.clone() } else { None };
         let unsent = primary
             .report
             .is_busy

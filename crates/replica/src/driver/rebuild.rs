@@ -50,7 +50,8 @@ impl Driver<'_> {
         (rewinds, has_surplus): (bool, bool),
         record: &Record,
     ) -> Result<SocketAddr> {
-        let (source, view) = (self.address(node)?, &self.cluster.view);
+        let source = self.address(node)?;
+        let view = &self.cluster.view;
         let is_asked = view.instruction(self.site.setup.node) == Some(Instruction::Rebuild);
         self.engine.reach(source)?;
         if !rewinds {

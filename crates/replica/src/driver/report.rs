@@ -22,7 +22,8 @@ impl Driver<'_> {
         let is_current = record.is_some_and(|r| self.data == Data::Stamped(r.copies.lineage));
         let is_named = record.is_some_and(|r| r.is_good(self.site.setup.node));
         self.report_comparison();
-        let (verdict, cost) = (self.verdict(), self.promotion_cost(record));
+        let verdict = self.verdict();
+        let cost = self.promotion_cost(record);
         // A primary that restarts on instruction keeps its group while its data is compared.
         let resumes = self.is_restarting
             && verdict == Verdict::Open
@@ -33,7 +34,8 @@ impl Driver<'_> {
             && record.is_some_and(|r| r.primary() == Some(self.site.setup.node))
             && self.site.notebook.page().note.is_final;
         let login = self.login_mark();
-        let (report, look) = (&mut self.report, &self.run.look);
+        let report = &mut self.report;
+        let look = &self.run.look;
         (report.shown.role, report.streams_from) = match self.server {
             Server::Stopped => (Role::Stopped, None),
             Server::Standby { follows } => (Role::Standby, follows.filter(|_| look.streams)),
@@ -66,7 +68,8 @@ impl Driver<'_> {
         if self.aged.elapsed() > AGE_RENEWAL {
             (self.aged, report.age) = (Stopwatch::default(), self.site.age.load(Relaxed));
         }
-        let (is_good, is_primary) = (is_current && is_named, report.shown.role == Role::Primary);
+        let is_good = is_current && is_named;
+        let is_primary = report.shown.role == Role::Primary;
         let refuses = !is_good || !matches!(verdict, Verdict::Open | Verdict::Whole);
         let inbox = self.site.inbox;
         inbox.answer(is_primary || resumes, refuses.then_some("this node has no up-to-date copy"));
@@ -74,8 +77,8 @@ impl Driver<'_> {
         let is_judged = self.process.is_some() && verdict != Verdict::Open;
         let is_ready =
             self.run.look.streams || is_good && (self.can_resume || is_judged && self.run.is_up());
-        let (is_known, concern) =
-            (self.cluster.publish(&self.report), self.concern(record, is_named));
+        let is_known = self.cluster.publish(&self.report);
+        let concern = self.concern(record, is_named);
         let health = &mut self.site.inbox.state().health;
         health.ready |= is_ready && is_known;
         health.concern = concern;
@@ -147,10 +150,12 @@ impl Driver<'_> {
 
 /// A newer server can follow an older one. The reverse may work only until the next clone.
 fn other_version(own: Series, primary: &Peer) -> Option<String> {
-    let (theirs, name) = (primary.report.series.filter(|&theirs| theirs != own)?, &primary.name);
-    let advice = match own < theirs {
-        true => "upgrade this server, which may not read the newer data".into(),
-        false => format!("move the primary here, upgrade node {name}, and do not move back before"),
+    let theirs = primary.report.series.filter(|&theirs| theirs != own)?;
+    let name = &primary.name;
+    let advice = if own < theirs {
+        "upgrade this server, which may not read the newer data".into()
+    } else {
+        format!("move the primary here, upgrade node {name}, and do not move back before")
     };
     Some(format!(
         "it has version {}.{}, and the primary has {}.{}: {advice}",

@@ -268,7 +268,8 @@ impl Engine for Mariadb<'_> {
         // A person may have switched the wait off, or let it time out. The keeper then begins anew.
         let has_stopped_waiting = self.waits && field(&state, "waits") != "ON";
         let is_stalled = self.progress.is_stalled(&state);
-        let (clients, error) = (number(&state, "standbys"), field(&state, "Last_SQL_Errno"));
+        let clients = number(&state, "standbys");
+        let error = field(&state, "Last_SQL_Errno");
         // Any standby's acknowledgement counts, so of two neither is known to be good.
         let concern = match peers.len() > 1 || clients > 1 {
             true => Some("MariaDB can have only one standby".into()),
@@ -285,12 +286,13 @@ impl Engine for Mariadb<'_> {
         };
         let same_file = field(&state, "Master_Log_File") == field(&state, "Relay_Master_Log_File");
         let applied = if same_file { number(&state, "Exec_Master_Log_Pos") } else { 0 };
-        let reminder = match self.is_primary {
-            true => is_read_only
-                .then(|| "it refuses writes until 'SET GLOBAL read_only = 0' or a move".into()),
-            false => self.emptied.as_ref().map(|table| {
+        let reminder = if self.is_primary {
+            is_read_only
+                .then(|| "it refuses writes until 'SET GLOBAL read_only = 0' or a move".into())
+        } else {
+            self.emptied.as_ref().map(|table| {
                 format!("it lacks the rows of the MEMORY table {table}, so changing one costs a clone: use InnoDB")
-            }),
+            })
         };
         Ok(Look {
             is_primary: self.is_primary || !is_read_only,
@@ -329,9 +331,10 @@ impl Engine for Mariadb<'_> {
         // The login may have changed while this server was down. The audit reports a failure.
         let _ = self.renew_login();
         // The tunnel encrypts and authenticates, but the primary may demand TLS all the same.
-        let tls = match source.ip().is_loopback() {
-            true => "SELECT @@require_secure_transport AS tls",
-            false => "SELECT @@have_ssl = 'YES' AS tls",
+        let tls = if source.ip().is_loopback() {
+            "SELECT @@require_secure_transport AS tls"
+        } else {
+            "SELECT @@have_ssl = 'YES' AS tls"
         };
         let tls = number(&self.sql(tls, PATIENCE)?, "tls");
         let host = source.ip();
@@ -418,7 +421,8 @@ impl Engine for Mariadb<'_> {
 
     fn await_successor(&mut self, successor: &Peer, limit: Duration) -> Result<bool> {
         let own = self.sql("SELECT @@gtid_binlog_pos AS position", LOOK)?;
-        let (position, seconds) = (field(&own, "position"), limit.as_secs_f32());
+        let position = field(&own, "position");
+        let seconds = limit.as_secs_f32();
         let applied = format!("SELECT MASTER_GTID_WAIT('{position}', {seconds}) AS waited");
         let theirs =
             self.site.links.to_server(successor).and_then(|at| self.ask_remote(at, &applied));

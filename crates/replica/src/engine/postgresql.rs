@@ -261,8 +261,12 @@ impl<'a> Postgresql<'a> {
     }
 
     fn prepare_start(&mut self, recovers: bool) -> Result<Command> {
-        let (wishes, shutdown) = (std::mem::take(&mut self.wishes), self.shutdown);
-        *self = Self { wishes, recovers, shutdown, ..Self::new(self.site) };
+        *self = Self {
+            wishes: std::mem::take(&mut self.wishes),
+            recovers,
+            shutdown: self.shutdown,
+            ..Self::new(self.site)
+        };
         self.standby = self.first_standby();
         self.load_settings()?;
         if recovers {
@@ -357,10 +361,12 @@ impl Engine for Postgresql<'_> {
 
     fn can_resume(&mut self) -> bool {
         let marks = ["backup_label", "standby.signal", "recovery.signal"];
-        let Some(written) = self.control_time().filter(|_| !marks.iter().any(|m| self.has(m)))
-        else {
+        let Some(written) = self.control_time() else {
             return false;
         };
+        if marks.iter().any(|m| self.has(m)) {
+            return false;
+        }
         if self.shutdown.is_none_or(|(known, _)| known != written) {
             let is_down =
                 |control: String| field(&control, "Database cluster state") == "shut down";
@@ -407,7 +413,8 @@ impl Engine for Postgresql<'_> {
         let unkept = self.keep_up().err().map(|e| format!("{e:#}"));
         let is_as_set = field(&state, "waits") == self.standby.map(name_of).unwrap_or_default();
         self.overridden = if is_as_set { 0 } else { self.overridden + 1 };
-        let (receiver, is_overridden) = (number(&state, "receiver"), self.overridden > 3);
+        let receiver = number(&state, "receiver");
+        let is_overridden = self.overridden > 3;
         if is_overridden {
             self.sql(
                 "ALTER SYSTEM RESET synchronous_standby_names; SELECT pg_reload_conf()",
@@ -502,7 +509,8 @@ impl Engine for Postgresql<'_> {
     /// It is the checkpointer that makes commits wait, whatever `sync_state` says. It has been signalled
     /// when a new connection has the setting, and has obeyed when it has made a checkpoint.
     fn proof(&self, standby: NodeId) -> Command {
-        let (mut command, name) = (self.local(), name_of(standby));
+        let mut command = self.local();
+        let name = name_of(standby);
         let is_set =
             format!("SELECT 1 / (current_setting('synchronous_standby_names') = '{name}')::int");
         command.args(["-c", &is_set, "-cCHECKPOINT", "-c", &has_all(standby, 30)]);

@@ -153,9 +153,10 @@ impl<'a> Redis<'a> {
         let is_any = |names: &[&str]| names.iter().any(|name| field(state, name) == "1");
         let rewrites = is_any(&["aof_rewrite_in_progress", "aof_rewrite_scheduled"]);
         self.may_rewrite &= rewrites || field(state, "master_link_status") != "up";
-        match is_any(&["aof_enabled"]) && !(self.may_rewrite && rewrites) {
-            true => Log::Bytes(number(state, "aof_current_size")),
-            false => Log::Unused,
+        if is_any(&["aof_enabled"]) && !(self.may_rewrite && rewrites) {
+            Log::Bytes(number(state, "aof_current_size"))
+        } else {
+            Log::Unused
         }
     }
 
@@ -370,7 +371,8 @@ impl Engine for Redis<'_> {
 
     /// A stop would save all data inside the outage.
     fn pause(&mut self) -> Result<()> {
-        let (pause, mut time) = (format!("CLIENT PAUSE {PAUSE_MS} WRITE"), Stopwatch::default());
+        let pause = format!("CLIENT PAUSE {PAUSE_MS} WRITE");
+        let mut time = Stopwatch::default();
         if self.order(&pause).is_err() {
             // No client is served during a script, so the wait costs nothing.
             while time.elapsed() < 2 * PATIENCE && self.runs_script() {
@@ -382,12 +384,14 @@ impl Engine for Redis<'_> {
     }
 
     fn await_successor(&mut self, successor: &Peer, limit: Duration) -> Result<bool> {
-        let (own, mut time) = (self.ask("INFO replication")?, Stopwatch::default());
+        let own = self.ask("INFO replication")?;
+        let mut time = Stopwatch::default();
         let history = field(&own, "master_replid");
         ensure!(!history.is_empty(), "{own}");
         let Ok(address) = self.site.links.to_server(successor) else { return Ok(false) };
         // The primary learns its standbys' offsets only once a second.
-        let (mut session, question) = (Session::default(), format!("INFO replication\nECHO {END}"));
+        let mut session = Session::default();
+        let question = format!("INFO replication\nECHO {END}");
         let patience = limit.min(Duration::from_secs(SILENCE_S));
         while time.elapsed() < limit
             && let Ok(theirs) = session.ask(self.client(address, &[]), &question, patience)

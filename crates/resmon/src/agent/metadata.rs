@@ -55,7 +55,8 @@ pub(crate) fn parse(
         let tag: String = root.tag_name().name().chars().take(40).collect();
         return Err(format!("its meta-data describes a '{tag}', not a 'resource-agent'"));
     }
-    let (times, abilities) = (Times::of(root), Abilities::of(root));
+    let times = Times::of(root);
+    let abilities = Abilities::of(root);
     let parameters = child(root, "parameters").into_iter().flat_map(|p| children(p, "parameter"));
     let mut properties: Vec<PropertySchema> = parameters.map(property).collect::<Result<_, _>>()?;
     // A parameter of the agent's own goes before one of ours that has the same name.

@@ -201,7 +201,8 @@ impl Agent {
                 self.is_promoted(instance.properties),
             ));
         }
-        let (program, arguments) = (self.path.clone(), vec![action.into()]);
+        let program = self.path.clone();
+        let arguments = vec![action.into()];
         // An agent may have a parameter `user` of its own.
         let ours = |name: &str| self.schema.properties.iter().any(|p| p.name == name && !p.private);
         let common = instance.properties.iter().filter(|(name, _)| ours(name));

@@ -164,8 +164,13 @@ impl Reading<'_> {
         if self.entries.len() >= ENTRIES_MAX {
             return Err(too_much());
         }
-        let (mode, uid, gid) = (found.mode() & 0o7777, found.uid(), found.gid());
-        self.entries.push(Entry { path, mode, uid, gid, what });
+        self.entries.push(Entry {
+            path,
+            mode: found.mode() & 0o7777,
+            uid: found.uid(),
+            gid: found.gid(),
+            what,
+        });
         Ok(())
     }
 
@@ -298,7 +303,9 @@ fn write_all(dir: &Directory, name: &OsStr, entries: &[Entry]) -> io::Result<()>
 /// One entry, in the place of whatever is there.
 fn write(dir: &Directory, name: &OsStr, entry: &Entry) -> io::Result<()> {
     let found = dir.look(name)?;
-    let (uid, gid, mode) = (Some(entry.uid), Some(entry.gid), entry.mode & 0o7777);
+    let uid = Some(entry.uid);
+    let gid = Some(entry.gid);
+    let mode = entry.mode & 0o7777;
     if let What::Directory = entry.what {
         if !found.is_some_and(|f| f.is_dir()) {
             dir.remove(name, 0)?;

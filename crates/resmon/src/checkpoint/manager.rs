@@ -190,8 +190,11 @@ impl CheckpointManager {
         files: Vec<(u32, String, Option<Saved>)>,
     ) {
         for (number, path, saved) in files {
-            let phase = if let Some(saved) = saved.as_ref().filter(|_| !newest) {
-                let (id, path) = ((resource, number), path.clone());
+            let phase = if let Some(saved) = saved.as_ref()
+                && !newest
+            {
+                let id = (resource, number);
+                let path = path.clone();
                 let content = saved.content.clone();
                 self.output.push_back(CheckpointOutput::PutBack { id, path, content });
                 Phase::Restoring
@@ -332,13 +335,16 @@ impl CheckpointManager {
 
     fn read_what_is_due(&mut self, now: Instant) {
         for (&resource, watched) in &mut self.resources {
-            let (hurry, ready) = (watched.hurry, watched.ready);
+            let hurry = watched.hurry;
+            let ready = watched.ready;
             for (&number, file) in &mut watched.files {
                 if ready && file.due(hurry).is_some_and(|due| now >= due) {
                     (file.changed, file.not_before) = (None, None);
                     file.phase = Phase::Reading;
-                    let (id, path) = ((resource, number), file.path.clone());
-                    self.output.push_back(CheckpointOutput::Read { id, path });
+                    self.output.push_back(CheckpointOutput::Read {
+                        id: (resource, number),
+                        path: file.path.clone(),
+                    });
                 }
             }
         }
@@ -368,7 +374,10 @@ impl CheckpointManager {
 impl File {
     /// When the file is to be read, if it is to be read at all.
     fn due(&self, hurry: bool) -> Option<Instant> {
-        let (first, last) = self.changed.filter(|_| matches!(self.phase, Phase::Watching))?;
+        let (first, last) = self.changed?;
+        if !matches!(self.phase, Phase::Watching) {
+            return None;
+        }
         let quiet = if hurry { first } else { (last + SETTLE).min(first + SETTLE_MAX) };
         Some(self.not_before.map_or(quiet, |at| at.max(quiet)))
     }

@@ -97,8 +97,10 @@ impl CheckpointWatcher {
             Cluster::new(spec.id, &socket).copies(&holder, &paths).map_err(|e| e.to_string())
         })?;
         let watch = Watch::new().map_err(|e| Fault::of(&e).while_doing("watching checkpoints"))?;
-        let (resource, manager) = (spec.id, CheckpointManager::default());
-        let (asked, told) = (None, BTreeSet::new());
+        let resource = spec.id;
+        let manager = CheckpointManager::default();
+        let asked = None;
+        let told = BTreeSet::new();
         let stale = Stale::default();
         let mut driver = Driver {
             resource,

@@ -38,7 +38,8 @@ pub fn admit_job(words: &[String]) -> Result<bool, Fault> {
     let [run_dir, kind, pid, user, group @ ..] = words else {
         return Err("--admit-job lacks arguments".into());
     };
-    let (run_dir, user) = (Path::new(run_dir), user.parse().map_err(|e| Fault::of(&e))?);
+    let run_dir = Path::new(run_dir);
+    let user = user.parse().map_err(|e| Fault::of(&e))?;
     // Another user's process may have got the number since the caller connected.
     let is_own = fs::metadata(format!("/proc/{pid}")).is_ok_and(|about| about.uid() == user);
     let caller = match pid.parse().ok().and_then(tree::process) {
@@ -80,7 +81,8 @@ pub(super) fn admit(
     let _turn = File::open(ledger.dir())
         .and_then(|directory| directory.lock().map(|()| directory))
         .map_err(|e| Fault::of(&e).while_doing("locking the guard's ledger"))?;
-    let (mut resources, mut count) = (Vec::new(), 0);
+    let mut resources = Vec::new();
+    let mut count = 0;
     for entry in ledger.all().map_err(|e| Fault::of(&e))?.0 {
         match &entry.job {
             Some(_) if is_over(&entry) && entry.footprint.is_silent() => forget(ledger, &entry)?,

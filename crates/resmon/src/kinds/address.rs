@@ -181,7 +181,8 @@ impl IpAddress {
 
     /// Chooses its prefix length. False: it stays idle on this node.
     fn fit_to_site(&mut self) -> Result<bool, Fault> {
-        let (ip, interface) = (self.address.ip(), self.address.interface().to_owned());
+        let ip = self.address.ip();
+        let interface = self.address.interface().to_owned();
         // The start reports a missing interface.
         let found =
             lock(&self.end.addresses).owner().and_then(|owner| owner.surroundings(&interface));
@@ -270,7 +271,10 @@ impl IpAddress {
 
     /// Decides where the segments of unknown connections go.
     fn sort_connections(&self, mode: OnlineMode) -> Result<(), IpError> {
-        let Some(span) = self.drain.filter(|_| mode != OnlineMode::Restore) else { return Ok(()) };
+        let Some(span) = self.drain else { return Ok(()) };
+        if mode == OnlineMode::Restore {
+            return Ok(());
+        }
         match self.spec.properties.get(FORMER_OWNER).and_then(|ip| ip.parse().ok()) {
             Some(former) => pass_back(&self.address, former, span),
             None => keep_all(self.address.ip()),
@@ -289,7 +293,8 @@ impl IpAddress {
                 .and_then(|o| o.announce(&self.address))
                 .map_err(|e| Fault::of(&e).while_doing("announcing the address"))?;
             if is_new {
-                let (ip, interface) = (self.address.ip(), self.address.interface());
+                let ip = self.address.ip();
+                let interface = self.address.interface();
                 let means = if ip.is_ipv4() { "gratuitous ARP" } else { "neighbour advertisement" };
                 self.news.push(format!("announced {ip} on {interface} by {means}"));
             }
@@ -339,13 +344,16 @@ impl IpAddress {
         (self.trouble.removed, self.trouble.missing) = (false, None);
         let Some(has_lapsed) = has_lapsed else { return Ok(()) };
         if !self.is_fought_over() {
-            self.news.push(match has_lapsed {
-                true => "the kernel has not taken its renewals in time, as while a large firewall is loaded: added again".into(),
-                false => "another program has removed the address: added again".into(),
+            self.news.push(if has_lapsed {
+                "the kernel has not taken its renewals in time, as while a large firewall is loaded: added again".into()
+            } else {
+                "another program has removed the address: added again".into()
             });
         }
         self.restored.retain(|&then| now.since(then) < RESTORED_WITHIN);
-        self.restored.extend((!has_lapsed).then_some(now));
+        if !has_lapsed {
+            self.restored.push(now);
+        }
         self.announce();
         Ok(())
     }
@@ -354,7 +362,8 @@ impl IpAddress {
     /// puts it back before the thaw.
     fn put_back(&mut self) -> Result<Option<bool>, IpError> {
         let mut addresses = lock(&self.end.addresses);
-        let (owner, ip) = (addresses.owner()?, self.address.ip());
+        let owner = addresses.owner()?;
+        let ip = self.address.ip();
         if owner.present(&self.address)? || !self.end.recorded.load(Ordering::Acquire) {
             return Ok(None);
         }
@@ -450,7 +459,8 @@ impl ResourceType for IpAddress {
         }
         self.schedule.handle(boottime(), Input::Offline);
         self.watch = None;
-        if let Some(span) = self.drain.filter(|_| !self.is_routed)
+        if let Some(span) = self.drain
+            && !self.is_routed
             && let Err(e) = drain::begin(self.address.ip(), span, &self.context)
         {
             tracing::warn!(resource = self.spec.name, "open connections are reset: {e}");

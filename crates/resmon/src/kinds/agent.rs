@@ -57,8 +57,10 @@ impl AgentResource {
         let value = |name| agent.schema.value(&spec.properties, name);
         let check_level = value("check_level").unwrap_or("0").to_owned();
         // Only what is ours: a parameter of the agent may have the same name.
-        let (end, load) = (Arc::new(End::new(spec.id)), Cell::new(None));
-        let (promoted, unfit) = (agent.is_promoted(&spec.properties), false);
+        let end = Arc::new(End::new(spec.id));
+        let load = Cell::new(None);
+        let promoted = agent.is_promoted(&spec.properties);
+        let unfit = false;
         Ok(Self {
             spec,
             agent,
@@ -234,7 +236,7 @@ impl ResourceType for AgentResource {
         let former = std::mem::replace(&mut self.spec, new.clone());
         // What ends it is to know the new ones before they hold.
         self.record()?;
-        let reload = self.agent.abilities.reload.as_ref().filter(|_| differs);
+        let reload = if differs { self.agent.abilities.reload.as_ref() } else { None };
         let Some(action) = reload.map(|(action, _)| *action) else { return Ok(None) };
         match self.act(action, self.time("start_timeout_ms"), &|| Ok(()))? {
             Verdict::Success => Ok(Some(format!("its new properties are in effect ({action})"))),
@@ -277,10 +279,8 @@ impl ResourceType for AgentResource {
     }
 
     fn offline(&mut self, authority: &dyn Authority) -> Result<(), Fault> {
-        let go_on = || match authority.cancelled() {
-            true => Err("the call was terminated".into()),
-            false => Ok(()),
-        };
+        let go_on =
+            || if authority.cancelled() { Err("the call was terminated".into()) } else { Ok(()) };
         if self.promoted
             && let Verdict::Failed(fault) | Verdict::Unfit(fault) =
                 self.act("demote", self.time("stop_timeout_ms"), &go_on)?

@@ -86,7 +86,10 @@ struct State {
 }
 
 fn lacks_forwarding(p: &BalancerProperties) -> Option<String> {
-    let address = p.addresses.first().filter(|_| p.mode != Mode::Direct)?;
+    let address = p.addresses.first()?;
+    if p.mode == Mode::Direct {
+        return None;
+    }
     Some(format!(
         "this node does not have {}",
         lack(&Equipment::Forwarding(family(*address)), None)?
@@ -110,11 +113,15 @@ fn tracks_datagrams(p: &BalancerProperties) -> bool {
 
 /// A flow of datagrams has no end, and would stay with a dead server as long as its client sends.
 fn forget_flows(p: &BalancerProperties, filter: &str) {
-    for address in p.addresses.iter().filter(|_| tracks_datagrams(p)) {
-        let line = format!("-D -p udp --orig-dst {address} --orig-port-dst {} {filter}", p.port);
-        // It fails if there are none. That it is missing is a concern.
-        let _ = Action::tool("conntrack", &Vec::from_iter(line.split_whitespace()), TOOL_TIMEOUT)
-            .run(None, Keep::End, &|| Ok(()));
+    if tracks_datagrams(p) {
+        for address in p.addresses.iter() {
+            let line =
+                format!("-D -p udp --orig-dst {address} --orig-port-dst {} {filter}", p.port);
+            // It fails if there are none. That it is missing is a concern.
+            let _ =
+                Action::tool("conntrack", &Vec::from_iter(line.split_whitespace()), TOOL_TIMEOUT)
+                    .run(None, Keep::End, &|| Ok(()));
+        }
     }
 }
 
@@ -149,9 +156,11 @@ impl Shared {
     }
 
     fn check(&self) {
-        let (began, state) = (boottime(), lock(&self.state));
-        let (p, servers, former) =
-            (state.properties.clone(), self.servers(&state), state.failures.clone());
+        let began = boottime();
+        let state = lock(&self.state);
+        let p = state.properties.clone();
+        let servers = self.servers(&state);
+        let former = state.failures.clone();
         drop(state);
         let (mut failures, trouble) =
             health::round(&p, &servers, &former, (&self.spec, &self.context));
@@ -164,7 +173,8 @@ impl Shared {
 
     /// A failed check does not say whether the server's machine is there, and still serves its connections.
     fn examine_dead(&self) {
-        let (began, mut state) = (boottime(), lock(&self.state));
+        let began = boottime();
+        let mut state = lock(&self.state);
         let p = state.properties.clone();
         let mut overdue = state.history.take_overdue(began, p.reset_after);
         let are_all_down = !state.failures.is_empty()
@@ -194,7 +204,8 @@ impl Shared {
     /// Writes the rules if they differ, or `always`.
     fn apply(&self, state: &mut State, always: bool) -> Result<Vec<ServerStatus>, Fault> {
         state.wake.as_ref().ok_or("it is not online")?;
-        let (p, servers) = (&state.properties, self.servers(state));
+        let p = &state.properties;
+        let servers = self.servers(state);
         let (shown, used) = health::judge(p, &servers, &state.failures);
         if always || used != state.written || !state.table.is_as_written() {
             state.table.write(p, &used, &state.written).map_err(|e| Fault::of(&e))?;
@@ -245,7 +256,8 @@ impl ResourceType for LoadBalancer {
             None => shared.check(),
         }
         authority.remaining()?;
-        let ((wake, woken), mut state) = (bounded(1), lock(&shared.state));
+        let (wake, woken) = bounded(1);
+        let mut state = lock(&shared.state);
         let end = Action {
             inside: true,
             ..Action::tool("nft", &[&state.table.removal(&p)], TOOL_TIMEOUT)
@@ -288,10 +300,8 @@ impl ResourceType for LoadBalancer {
 
     /// Another port or mode would end all connections, so it waits for a restart.
     fn change(&mut self, spec: &ResourceSpec) -> Result<Option<String>, Fault> {
-        let (new, mut state) = (
-            load_balancer::read(&spec.properties).map_err(|e| Fault::of(&e))?,
-            lock(&self.shared.state),
-        );
+        let new = load_balancer::read(&spec.properties).map_err(|e| Fault::of(&e))?;
+        let mut state = lock(&self.shared.state);
         let old = &state.properties;
         self.has_adopted = (new.port, new.is_udp, new.mode) == (old.port, old.is_udp, old.mode)
             && new

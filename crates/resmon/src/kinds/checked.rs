@@ -128,7 +128,9 @@ impl HealthCheck {
         }
         let detour =
             self.detours.try_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_sub(1));
-        if let Some(shortcut) = self.shortcut.as_ref().filter(|_| detour.is_err()) {
+        if let Some(shortcut) = self.shortcut.as_ref()
+            && detour.is_err()
+        {
             let miss = if self.late.is_some() { Miss::Unwell } else { Miss::Dead };
             match shortcut.ask() {
                 Some(Ok(())) => return Ok(()),
@@ -147,7 +149,8 @@ impl HealthCheck {
     }
 
     fn run_process(&self) -> Result<(), Miss> {
-        let (began, mut is_starved) = (boottime(), false);
+        let began = boottime();
+        let mut is_starved = false;
         let run = |action: &Action| {
             let mut outcome =
                 action.run_noting_work(None, Keep::End, &|| Ok(()), &mut is_starved)?;
@@ -266,7 +269,8 @@ impl ResourceType for Checked {
             self.starting = None;
             return Ok(Progress::Done);
         }
-        let (result, waited) = (self.check.run(), boottime().since(since));
+        let result = self.check.run();
+        let waited = boottime().since(since);
         let miss = match result {
             Ok(()) | Err(Miss::Unwell(_)) => {
                 (self.starting, self.start_took) = (None, waited);
@@ -279,7 +283,7 @@ impl ResourceType for Checked {
             }
             Err(miss) => miss,
         };
-        let cure = self.cure.filter(|_| matches!(miss, Miss::Dead(_) | Miss::Silent(_)));
+        let cure = if matches!(miss, Miss::Dead(_) | Miss::Silent(_)) { self.cure } else { None };
         let why = miss.into_reason();
         match cure {
             Some(Cure::Restart(limit)) if waited >= limit => {
@@ -310,7 +314,8 @@ impl ResourceType for Checked {
             self.restarts_until = boottime() + self.start_took * 2;
             return Ok(());
         }
-        let (began, result) = (boottime(), self.check.run());
+        let began = boottime();
+        let result = self.check.run();
         if matches!(result, Ok(()) | Err(Miss::Unwell(_))) {
             return self.has_answered(result);
         }

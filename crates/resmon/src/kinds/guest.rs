@@ -240,13 +240,13 @@ impl VirtualMachine {
         let files = self.files.clone();
         let _lock = patiently(authority, || files.lock().map_err(fault))?;
         let stored = Stored::new(&self.context.setup.config.run_dir, &files.id);
-        let (record, claim) = (
-            patiently(authority, || Ok(stored.record().ok()))?,
-            new_record(Stage::Runs).map_err(fault)?,
-        );
-        let receipt = files
-            .receipt()
-            .filter(|_| files.qemu().is_some() && files.has_disks_of(&self.properties.domain));
+        let record = patiently(authority, || Ok(stored.record().ok()))?;
+        let claim = new_record(Stage::Runs).map_err(fault)?;
+        let receipt = if files.qemu().is_some() && files.has_disks_of(&self.properties.domain) {
+            files.receipt()
+        } else {
+            None
+        };
         [FOREIGN, MEMORY, RESUMED].into_iter().for_each(|ending| files.forget(ending));
         for step in handover::start(&Rules::ALL, &record, receipt) {
             authority.remaining()?;
@@ -267,7 +267,8 @@ impl VirtualMachine {
         (record, claim): (&Record, &Record),
         authority: &dyn Authority,
     ) -> Result<(), Fault> {
-        let (files, domain) = (self.files.clone(), &self.properties.domain);
+        let files = self.files.clone();
+        let domain = &self.properties.domain;
         let timeout = Duration::from_millis(self.spec.policy.pending_timeout_ms.into());
         let go_on = || authority.remaining().map(drop);
         let virsh = |arguments: &[&str]| virsh(arguments, timeout, &go_on);
@@ -287,7 +288,9 @@ impl VirtualMachine {
                 .map_err(fault)?,
             Step::Create => {
                 self.helper("prepare-boot", timeout, &go_on)?;
-                if let Some(snapshot) = files.read(REVERT).filter(|_| files.is_taken(REVERT)) {
+                if let Some(snapshot) = files.read(REVERT)
+                    && files.is_taken(REVERT)
+                {
                     files.forget(REVERT);
                     let done =
                         virsh(&["snapshot-revert", "--paused", "--", &self.name(), &snapshot]);
@@ -343,12 +346,13 @@ impl VirtualMachine {
         }
         self.refresh();
         let offline = Request::GroupOffline { group: self.spec.group.clone() };
-        match self.properties.stays_off
+        if self.properties.stays_off
             && !self.files.is_taken(REVERT)
             && ask(&self.context.setup.config.run_dir, &offline).is_ok()
         {
-            true => Ending::StaysOff(boottime() + BRIEF),
-            false => Ending::Shutdown,
+            Ending::StaysOff(boottime() + BRIEF)
+        } else {
+            Ending::Shutdown
         }
     }
 

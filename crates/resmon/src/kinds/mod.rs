@@ -202,7 +202,8 @@ impl Context {
     /// Whether the last hold ended so recently that connections to storage may still be in their
     /// back-off, which lasts at most as long as the interruption did.
     pub(crate) fn recovering(&self) -> bool {
-        let (hold, times) = (self.lease.last_hold(), &self.setup.config.times);
+        let hold = self.lease.last_hold();
+        let times = &self.setup.config.times;
         let back_off = hold.end.since(hold.start) + times.lease + times.register_lease;
         hold.end > Instant::ZERO && boottime() < hold.end + back_off
     }
@@ -295,7 +296,8 @@ pub(crate) fn open(
     spec: &ResourceSpec,
     context: &Arc<Context>,
 ) -> Result<Box<dyn ResourceType>, Fault> {
-    let (spec, context) = (spec.clone(), Arc::clone(context));
+    let spec = spec.clone();
+    let context = Arc::clone(context);
     match &spec.origin {
         Origin::Library { file, .. } => {
             let library = context.plugins.load(file)?;

@@ -113,7 +113,8 @@ impl NetworkName {
         reverse: bool,
         go_on: &dyn Fn() -> Result<(), Fault>,
     ) -> Result<(), Fault> {
-        let (name, resource) = (&self.properties.name, &self.spec.name);
+        let name = &self.properties.name;
+        let resource = &self.spec.name;
         self.is_published.set(false);
         let Some(there) = zone.addresses(name, go_on)? else {
             tracing::warn!(resource, "no DNS server answers: {name} is updated when one does");

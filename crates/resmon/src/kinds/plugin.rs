@@ -68,9 +68,10 @@ impl Hand {
 
     /// The same, of a function that cannot be pending.
     fn done(&self, entry_point: &str, code: i32) -> Result<(), Fault> {
-        match self.outcome(entry_point, code)? {
-            false => Ok(()),
-            true => Err(Fault(format!("its {entry_point} must not return 'pending'"))),
+        if self.outcome(entry_point, code)? {
+            Err(Fault(format!("its {entry_point} must not return 'pending'")))
+        } else {
+            Ok(())
         }
     }
 }
@@ -243,7 +244,8 @@ impl ResourceType for PluginResource {
     }
 
     fn control(&mut self, code: u32, input: &str) -> Result<String, Fault> {
-        let (handle, mut out) = (self.hand.handle()?, vec![0; CONTROL_BYTES_MAX]);
+        let handle = self.hand.handle()?;
+        let mut out = vec![0; CONTROL_BYTES_MAX];
         let called = self.hand.functions.control_with(&handle, code, input.as_bytes(), &mut out);
         let (returned, length) = called.ok_or("its plug-in has no control codes")?;
         self.hand.done("resource_control", returned)?;

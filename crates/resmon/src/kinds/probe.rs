@@ -34,8 +34,8 @@ pub(super) fn open(
     context: Arc<Context>,
 ) -> Result<Box<dyn ResourceType>, Fault> {
     let properties = probe_port::read(&spec.properties).map_err(|e| Fault::of(&e))?;
-    let (table, own) =
-        (Table::new(spec.id.0.0).map_err(|e| Fault::of(&e))?, context.setup.config.port);
+    let table = Table::new(spec.id.0.0).map_err(|e| Fault::of(&e))?;
+    let own = context.setup.config.port;
     if properties.guarded.contains(&own) {
         return Err(
             format!("{own} is the cluster's own port, which must work without a lease").into()
@@ -138,7 +138,8 @@ impl ProbePort {
 
 impl ResourceType for ProbePort {
     fn online(&mut self, _: OnlineMode, authority: &dyn Authority) -> Result<(), Fault> {
-        let (port, number) = (Arc::clone(&self.port), self.properties.port);
+        let port = Arc::clone(&self.port);
+        let number = self.properties.port;
         let mut listener = lock(&port.listener);
         authority.remaining()?;
         let end = Action {

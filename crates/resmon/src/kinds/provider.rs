@@ -46,12 +46,12 @@ pub(super) struct Script {
 
 impl Script {
     pub(super) fn new(mut p: ProviderProperties, node: &str, group: &str) -> Result<Self, Fault> {
-        let target = match p.targets.is_empty() {
-            true => node.into(),
-            false => p
-                .targets
+        let target = if p.targets.is_empty() {
+            node.into()
+        } else {
+            p.targets
                 .remove(node)
-                .ok_or_else(|| format!("its property 'targets' lacks node '{node}'"))?,
+                .ok_or_else(|| format!("its property 'targets' lacks node '{node}'"))?
         };
         let mut action = Action::tool(&p.script, &[], p.timeout);
         let own = [
@@ -136,9 +136,9 @@ impl State {
                     "the provider's target should be '{target}', and 'get' says: {}",
                     said.line()
                 );
-                self.news.extend(
-                    std::mem::take(&mut self.is_here).then(|| format!("{what}; it is set again")),
-                );
+                if std::mem::take(&mut self.is_here) {
+                    self.news.push(format!("{what}; it is set again"));
+                }
                 self.elsewhere.get_or_insert(what);
                 Answer::Elsewhere
             }
@@ -148,12 +148,15 @@ impl State {
 
 impl Shared {
     fn steer(&self, mut verb: Verb, stopped: &Receiver<()>) {
-        let (mut schedule, mut pause) = (Schedule::default(), Duration::ZERO);
-        let go_on =
-            || match stopped.try_recv() == Err(TryRecvError::Empty) && self.context.authority() {
-                true => Ok(()),
-                false => Err("the node may no longer be the owner".into()),
-            };
+        let mut schedule = Schedule::default();
+        let mut pause = Duration::ZERO;
+        let go_on = || {
+            if stopped.try_recv() == Err(TryRecvError::Empty) && self.context.authority() {
+                Ok(())
+            } else {
+                Err("the node may no longer be the owner".into())
+            }
+        };
         while stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
             let began = boottime();
             let result = self.script.run(if verb == Verb::Get { "get" } else { "set" }, &go_on);
@@ -180,7 +183,8 @@ impl Terminator for Shared {
 impl ResourceType for ProviderAddress {
     fn online(&mut self, mode: OnlineMode, authority: &dyn Authority) -> Result<(), Fault> {
         authority.remaining()?;
-        let (shared, (running, stopped)) = (Arc::clone(&self.shared), bounded(0));
+        let shared = Arc::clone(&self.shared);
+        let (running, stopped) = bounded(0);
         *lock(&shared.state) = State { running: Some(running), ..State::default() };
         self.pending_until = boottime() + self.patience;
         let first = if mode == OnlineMode::Restore { Verb::Get } else { Verb::Set };
@@ -221,10 +225,11 @@ impl ResourceType for ProviderAddress {
             .as_deref()
             .or(state.elsewhere.as_deref())
             .unwrap_or("its script has not answered yet");
-        ConcernKind::Other.of(match state.is_here {
-            true => (state.failures > 1).then(|| format!("the provider cannot be asked: {why}")),
-            false => (boottime() >= self.pending_until)
-                .then(|| format!("clients may not reach this node: {why}")),
+        ConcernKind::Other.of(if state.is_here {
+            (state.failures > 1).then(|| format!("the provider cannot be asked: {why}"))
+        } else {
+            (boottime() >= self.pending_until)
+                .then(|| format!("clients may not reach this node: {why}"))
         })
     }
 

@@ -173,9 +173,10 @@ impl ResourceType for Replicated {
 
     fn offline(&mut self, authority: &dyn Authority) -> Result<(), Fault> {
         (self.stops, self.began) = (true, boottime());
-        match self.is_primary {
-            true => self.application.offline(authority),
-            false => self.ask(Ask::Stop).map(drop).map_err(|e| silent(&e)),
+        if self.is_primary {
+            self.application.offline(authority)
+        } else {
+            self.ask(Ask::Stop).map(drop).map_err(|e| silent(&e))
         }
     }
 

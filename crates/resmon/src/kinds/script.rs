@@ -65,8 +65,14 @@ impl GenericScript {
         environment.extend(p.environment.iter().cloned());
         let verb = if p.init { init_verb(verb) } else { verb };
         let arguments = vec![verb.to_owned()];
-        let (program, process) = (p.script.clone(), p.process.clone());
-        Action { program, arguments, environment, timeout, inside: true, process }
+        Action {
+            program: p.script.clone(),
+            arguments,
+            environment,
+            timeout,
+            inside: true,
+            process: p.process.clone(),
+        }
     }
 
     /// For `terminate`, which the guard may run when there is no monitor; zero means no limit.
@@ -132,8 +138,8 @@ impl ResourceType for GenericScript {
         let fit = runnable(&self.properties.script);
         self.unfit = fit.is_err();
         fit?;
-        let (end, cgroup) =
-            (self.action("terminate", self.patience()), self.context.cgroup_of(&self.spec)?);
+        let end = self.action("terminate", self.patience());
+        let cgroup = self.context.cgroup_of(&self.spec)?;
         self.end.set(end.clone(), cgroup.clone());
         self.context.record(&self.spec, Held::Program { end, cgroup })?;
         self.end.touch();
@@ -151,10 +157,8 @@ impl ResourceType for GenericScript {
     }
 
     fn offline(&mut self, authority: &dyn Authority) -> Result<(), Fault> {
-        let go_on = || match authority.cancelled() {
-            true => Err("the call was terminated".into()),
-            false => Ok(()),
-        };
+        let go_on =
+            || if authority.cancelled() { Err("the call was terminated".into()) } else { Ok(()) };
         self.act("offline", UNLIMITED, &go_on)?;
         self.end.ended()
     }

@@ -106,7 +106,8 @@ pub(super) struct GenericService {
 impl GenericService {
     fn new(spec: ResourceSpec, properties: ServiceProperties, context: Arc<Context>) -> Self {
         let end = Arc::new(End::new(spec.id));
-        let (name, main) = (properties.unit, None);
+        let name = properties.unit;
+        let main = None;
         let permits = Permits::new(&context.setup.config.run_dir);
         let prepare = properties.prepare.map(|(program, arguments)| {
             let arguments = Vec::from_iter(arguments.iter().map(|word| word.expose()));
@@ -251,7 +252,8 @@ impl GenericService {
         }
         let names = |all: &[Component]| BTreeSet::from_iter(all.iter().map(|c| c.state.id.clone()));
         let turn = drop_in::take_turn().map_err(|e| Fault::of(&e))?;
-        let (of_others, before) = (self.units_of_others()?, names(&self.components));
+        let of_others = self.units_of_others()?;
+        let before = names(&self.components);
         if is_stopping {
             found.retain(|component| !of_others.contains(&component.state.id));
         }
@@ -580,7 +582,8 @@ impl ResourceType for GenericService {
     }
 
     fn offline(&mut self, authority: &dyn Authority) -> Result<(), Fault> {
-        let (main, _pin) = (self.main.take(), self.pin.take());
+        let main = self.main.take();
+        let _pin = self.pin.take();
         self.preparation = None;
         self.try_to_renew_components(true);
         self.permitted()
@@ -592,8 +595,8 @@ impl ResourceType for GenericService {
         };
         let hurry_at = Cell::new(self.drain.map(|span| boottime() + span));
         let drain = |span| {
-            if let Some((_, main)) =
-                main.as_ref().filter(|_| hurry_at.get().is_some_and(|at| boottime() >= at))
+            if let Some((_, main)) = main.as_ref()
+                && hurry_at.get().is_some_and(|at| boottime() >= at)
             {
                 hurry_at.set(None);
                 // It may have ended.
@@ -607,7 +610,8 @@ impl ResourceType for GenericService {
         }
         if self.cgroup.as_ref().is_some_and(|cgroup| !tag::known_escapees_of(cgroup).is_empty()) {
             let processes = Processes::new(self.spec.id, None, self.cgroup.clone());
-            let (asked, until) = (processes.signal(Signal::SIGTERM), boottime() + ESCAPEE_PATIENCE);
+            let asked = processes.signal(Signal::SIGTERM);
+            let until = boottime() + ESCAPEE_PATIENCE;
             while asked.iter().any(|process| tree::runs(process.id)) && boottime() < until {
                 wait(LOOK)?;
             }
@@ -686,8 +690,8 @@ impl ResourceType for GenericService {
     }
 
     fn last_output(&self) -> Option<String> {
-        let (since, unit) =
-            (format!("--since=@{}", self.online_s), format!("_SYSTEMD_UNIT={}", self.name));
+        let since = format!("--since=@{}", self.online_s);
+        let unit = format!("_SYSTEMD_UNIT={}", self.name);
         let journal = Action {
             program: "journalctl".into(),
             arguments: ["-qb", "--reverse", "--lines=30", "--output=cat", &since, &unit]

@@ -86,7 +86,8 @@ impl FileShare {
     /// A restart of the server, or a reload, drops what is not in its own files.
     fn repair_unless(&mut self, check: impl Fn(&Self) -> Result<(), Fault>) -> Result<(), Fault> {
         let Err(lost) = check(self) else { return Ok(()) };
-        let (context, in_time) = (Arc::clone(&self.context), within(CHECK_MAX));
+        let context = Arc::clone(&self.context);
+        let in_time = within(CHECK_MAX);
         // A terminate that has overtaken this check must find something to take back when it is repeated.
         let published =
             self.publish(&|| if context.authority() { in_time() } else { Err(lost.clone()) });
@@ -126,10 +127,8 @@ impl ResourceType for FileShare {
     }
 
     fn offline(&mut self, authority: &dyn Authority) -> Result<(), Fault> {
-        let go_on = || match authority.cancelled() {
-            true => Err("the call was terminated".into()),
-            false => Ok(()),
-        };
+        let go_on =
+            || if authority.cancelled() { Err("the call was terminated".into()) } else { Ok(()) };
         self.published.take_back(&go_on)?;
         self.end.ended()
     }

@@ -51,8 +51,9 @@ fn own_subnets(context: &Context) -> Vec<Subnet> {
 impl Sites {
     /// Asks the service, because nodes may have joined since this monitor has read its configuration.
     pub(super) fn read(context: &Context, spec: &ResourceSpec) -> Self {
-        let (config, service, mut sites) =
-            (&context.setup.config, context.own(spec), Self::default());
+        let config = &context.setup.config;
+        let service = context.own(spec);
+        let mut sites = Self::default();
         let mut nodes = Vec::from_iter(
             config
                 .nodes

@@ -19,10 +19,8 @@ const GET_MAX: Duration = Duration::from_secs(10);
 pub fn trial(r: &ResourceStatus, node: &str) -> Option<(String, Result<(), Fault>)> {
     let (thing, result) = match r.kind.as_str() {
         provider_address::NAME => {
-            let (script, until) = (
-                Script::new(provider_address::read(&r.properties).ok()?, node, &r.group),
-                boottime() + GET_MAX,
-            );
+            let script = Script::new(provider_address::read(&r.properties).ok()?, node, &r.group);
+            let until = boottime() + GET_MAX;
             let go_on =
                 || if boottime() < until { Ok(()) } else { Err("its 'get' takes too long".into()) };
             (

@@ -174,7 +174,10 @@ pub fn run(number: u32) -> Result<(), MonitorError> {
         next += 1;
         sys::inherited(fd).map_err(|e| MonitorError::NotByGuard(fd, e))
     };
-    let (channel, section, poke, setup) = (take()?, take()?, take()?, take()?);
+    let channel = take()?;
+    let section = take()?;
+    let poke = take()?;
+    let setup = take()?;
     let setup = Setup::receive(setup)?;
     wolfpack_supervision::log::follow_level(&setup.config);
     if setup.number != number {
@@ -221,7 +224,8 @@ pub fn run(number: u32) -> Result<(), MonitorError> {
         .map_err(kernel("start a thread"))?;
     let shared = Arc::new(Shared { context, recorder, pool, reactor, notes });
     let workers = BTreeMap::new();
-    let (deadlines, next_look) = (BTreeSet::new(), boottime() + LOOK);
+    let deadlines = BTreeSet::new();
+    let next_look = boottime() + LOOK;
     let thawed = shared.context.lease.last_hold().end;
     Supervisor { number, channel, shared, overtakers, calls, workers, deadlines, next_look, thawed }
         .run(&inbox)
@@ -377,7 +381,8 @@ impl Supervisor {
         match command {
             MonitorCommand::Hello { version, me } => {
                 if version != MONITOR_PROTOCOL || me != self.shared.context.setup.instance {
-                    let (own, instance) = (MONITOR_PROTOCOL, self.shared.context.setup.instance);
+                    let own = MONITOR_PROTOCOL;
+                    let instance = self.shared.context.setup.instance;
                     tracing::error!("hello of {me}, version {version}; this is {instance}, {own}");
                 }
                 self.tell(&MonitorEvent::Hello { version: MONITOR_PROTOCOL });
@@ -457,16 +462,17 @@ impl Supervisor {
         if self.workers.len() >= RESOURCES_MAX {
             return Err(Fault(format!("a monitor has at most {RESOURCES_MAX} resources")));
         }
-        let (shared, cancel) = (Arc::clone(&self.shared), Arc::new(Cancel::default()));
+        let shared = Arc::clone(&self.shared);
+        let cancel = Arc::new(Cancel::default());
         let context = Arc::clone(&shared.context);
         let authority = Arc::new(CallAuthority { context, cancel: Arc::clone(&cancel) });
         let worker = Worker::new(spec.clone(), Arc::clone(&shared), authority);
         let actor =
             self.shared.reactor.enter(|key| Arc::new(Actor::new(key, cancel, worker, shared)));
         let deadlock_timeout = CommonProperties::of(&spec.properties).deadlock_timeout;
-        let (id, open) = (spec.id, BTreeMap::new());
-        let (hangs_at, hung_check) = (None, None);
-        let hand = Hand { spec, actor, open, hangs_at, hung_check, deadlock_timeout };
+        let id = spec.id;
+        let open = BTreeMap::new();
+        let hand = Hand { spec, actor, open, hangs_at: None, hung_check: None, deadlock_timeout };
         self.workers.insert(id, hand);
         Ok(())
     }

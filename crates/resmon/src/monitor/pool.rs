@@ -184,9 +184,10 @@ impl Pool {
             drop(queues);
             return thread.unpark();
         }
-        let enough = match queues.urgent.is_empty() {
-            true => self.younger(&queues, QUICK) >= self.limits.quick,
-            false => self.younger(&queues, SLOW) >= self.limits.busy,
+        let enough = if queues.urgent.is_empty() {
+            self.younger(&queues, QUICK) >= self.limits.quick
+        } else {
+            self.younger(&queues, SLOW) >= self.limits.busy
         };
         let number = if enough { None } else { queues.free.pop() };
         let Some(number) = number else { return };

@@ -117,7 +117,8 @@ impl Reactor {
     /// may be woken again before it asks again. A closed one is forgotten by the kernel.
     pub(super) fn wake_when(&self, key: u64, fd: BorrowedFd<'_>) -> bool {
         let watch = |key| {
-            let (fd, readable) = (fd.as_raw_fd(), Interest::READABLE);
+            let fd = fd.as_raw_fd();
+            let readable = Interest::READABLE;
             match self.watched.reregister(&mut SourceFd(&fd), key, readable) {
                 Err(e) if e.kind() == io::ErrorKind::NotFound => {
                     self.watched.register(&mut SourceFd(&fd), key, readable)

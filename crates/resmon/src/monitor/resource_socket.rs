@@ -101,7 +101,8 @@ impl ResourceSocket {
         let user = ProcessProperties::of(&spec.properties).user;
         let user = user.map_or(Ok(0), |name| launch::user(&name).map(|(user, ..)| user))?;
         let listener = bind(&path, user).map_err(fault)?;
-        let (connections, reports) = (Mutex::new(Some(Vec::new())), Mutex::default());
+        let connections = Mutex::new(Some(Vec::new()));
+        let reports = Mutex::default();
         let resource = spec.id;
         let inside =
             Arc::new(Inside { listener, resource, user, own, notes, connections, reports });
@@ -142,7 +143,8 @@ impl Inside {
                 let _ = write_json_line(&client, &Reply::Error(refusal(ErrorKind::Busy, what)));
                 continue;
             }
-            let (client, inside) = (Arc::new(client), Arc::clone(&self));
+            let client = Arc::new(client);
+            let inside = Arc::clone(&self);
             open.push(Arc::downgrade(&client));
             // Without a thread the connection is closed.
             let _ =
@@ -151,7 +153,8 @@ impl Inside {
     }
 
     fn serve(&self, client: &UnixStream) -> io::Result<()> {
-        let (mut lines, mut line) = (BufReader::new(client), Vec::new());
+        let mut lines = BufReader::new(client);
+        let mut line = Vec::new();
         loop {
             line.clear();
             lines.by_ref().take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut line)?;
@@ -186,11 +189,10 @@ impl Inside {
             return self.own.ask(request).map(Some);
         }
         let request = self.own.scope.narrow(request)?;
-        let passed = match FOLLOWERS.fetch_add(1, Ordering::SeqCst) < FOLLOWERS_MAX {
-            true => self.follow(&request, client).map_err(|e| e.to_string()),
-            false => {
-                Err(format!("the resources of a monitor follow at most {FOLLOWERS_MAX} things"))
-            }
+        let passed = if FOLLOWERS.fetch_add(1, Ordering::SeqCst) < FOLLOWERS_MAX {
+            self.follow(&request, client).map_err(|e| e.to_string())
+        } else {
+            Err(format!("the resources of a monitor follow at most {FOLLOWERS_MAX} things"))
         };
         FOLLOWERS.fetch_sub(1, Ordering::SeqCst);
         passed.map(|()| None).map_err(|why| refusal(ErrorKind::Busy, why))
@@ -205,7 +207,8 @@ impl Inside {
                     let what = format!("an event is one line of at most {REPORT_BYTES_MAX} bytes");
                     return Err(refusal(ErrorKind::Invalid, what));
                 }
-                let (mut reports, now) = (lock(&self.reports), boottime());
+                let mut reports = lock(&self.reports);
+                let now = boottime();
                 reports.retain(|at| now.since(*at) < Duration::from_mins(1));
                 if reports.len() >= REPORTS_MAX {
                     let what =
@@ -226,7 +229,8 @@ impl Inside {
     fn follow(&self, request: &Request, mut client: &UnixStream) -> io::Result<()> {
         let service = UnixStream::connect(self.own.service.socket())?;
         write_json_line(&service, request)?;
-        let (mut replies, mut line) = (BufReader::new(&service), Vec::new());
+        let mut replies = BufReader::new(&service);
+        let mut line = Vec::new();
         loop {
             if replies.buffer().is_empty() {
                 let mut both = [

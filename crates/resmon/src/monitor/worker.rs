@@ -249,7 +249,9 @@ impl Worker {
             }
             State::On { .. } if code == CONTROL_PREPARE => self
                 .call(site, EntryPoint::ResourceControl, |kind| {
-                    output.extend((!kind.prepare(input.is_empty())?).then_some(PREPARING));
+                    if !kind.prepare(input.is_empty())? {
+                        output.push_str(PREPARING);
+                    }
                     Ok(())
                 })
                 .inspect_err(|why| self.remark()(true, format!("it moves unprepared: {why}"))),
@@ -343,7 +345,11 @@ impl Worker {
 
     /// The fingerprint for the ledger; none if it cannot be held now.
     fn fingerprint(&self) -> Option<u32> {
-        self.spec.hold.filter(|_| self.kind.as_ref().is_some_and(|kind| kind.can_be_held()))
+        if self.kind.as_ref().is_some_and(|kind| kind.can_be_held()) {
+            self.spec.hold
+        } else {
+            None
+        }
     }
 
     /// Lets the guard know whether it can be held. `steady`: it is neither starting nor stopping.

@@ -172,7 +172,8 @@ fn host(number: u64) -> Option<Arc<Host>> {
 
 unsafe extern "C" fn log(number: u64, level: i32, text: *const c_char) {
     let Some(host) = host(number) else { return };
-    let (name, text) = (&host.name, hide(&host.secrets, &text_of(text)));
+    let name = &host.name;
+    let text = hide(&host.secrets, &text_of(text));
     match level {
         abi::LOG_ERROR => tracing::error!(resource = name, "{text}"),
         abi::LOG_WARNING => tracing::warn!(resource = name, "{text}"),

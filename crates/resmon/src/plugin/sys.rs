@@ -157,7 +157,9 @@ pub(super) fn text_of(text: *const c_char) -> String {
 
 /// Gives a plug-in a text as `snprintf` does; its whole length.
 pub(super) fn write_text(text: &str, out: *mut c_char, size: u32) -> i32 {
-    if let Some(room) = (size as usize).checked_sub(1).filter(|_| !out.is_null()) {
+    if let Some(room) = (size as usize).checked_sub(1)
+        && !out.is_null()
+    {
         let length = text.len().min(room);
         // SAFETY: the plug-in has promised `size` bytes there, and no more are written.
         unsafe {
@@ -293,8 +295,10 @@ impl Functions {
         input: &[u8],
         out: &mut [u8],
     ) -> Option<(i32, usize)> {
-        let (given, room) = (u32::try_from(input.len()).ok()?, u32::try_from(out.len()).ok()?);
-        let (f, mut length) = (self.control?, 0);
+        let given = u32::try_from(input.len()).ok()?;
+        let room = u32::try_from(out.len()).ok()?;
+        let f = self.control?;
+        let mut length = 0;
         // SAFETY: as in `online`; both buffers have the lengths that are passed, and outlive the call.
         let returned = unsafe {
             f(

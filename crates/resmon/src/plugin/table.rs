@@ -126,7 +126,8 @@ fn properties_of(t: &abi::Type) -> Result<(Vec<PropertySchema>, Marks), Wrong> {
         let most = PROPERTIES_MAX - common;
         return Err(wrong(format!("it has {count} properties; the limit is {most}")));
     }
-    let (mut out, mut marks) = (Vec::new(), Marks::default());
+    let mut out = Vec::new();
+    let mut marks = Marks::default();
     let mut at = t.properties as usize;
     for n in 0..count {
         let outside = || wrong(format!("property {n} of {count} is not in its memory"));

@@ -54,9 +54,11 @@ impl Program {
         let is_server = program.parent().is_some_and(|directory| directory.ends_with("sbin"));
         let is_common = ["/bin/", "/usr/bin/"].iter().any(|tools| self.command.starts_with(tools))
             && !self.command.contains(" /");
-        let before = line
-            .strip_suffix(&self.command)
-            .filter(|_| self.command.starts_with('/') && !is_common);
+        let before = if self.command.starts_with('/') && !is_common {
+            line.strip_suffix(&self.command)
+        } else {
+            None
+        };
         is_server && self.daemon.as_deref() == Some(program)
             || before.is_some_and(|before| before.is_empty() || before.ends_with(' '))
     }

@@ -13,7 +13,8 @@ pub(super) struct Callers(Receiver<UnixStream>);
 impl Callers {
     /// Without the socket, start guards go at the next look.
     pub(super) fn listen(run_dir: &Path) -> Self {
-        let (path, (sender, receiver)) = (run_dir.join(SOCKET), bounded(0));
+        let path = run_dir.join(SOCKET);
+        let (sender, receiver) = bounded(0);
         let _ = fs::remove_file(&path);
         let listening = UnixListener::bind(&path).and_then(|listener| {
             let accept = move || {

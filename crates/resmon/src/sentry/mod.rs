@@ -62,8 +62,12 @@ struct Look<'a> {
 
 impl Look<'_> {
     fn report(&mut self, kind: SightingKind, resource: &ResourceStatus, object: &str) {
-        let (node, resource) = (self.config.name.clone(), resource.name.clone());
-        self.sightings.insert(Sighting { kind, node, resource, object: format!("{object:.200}") });
+        self.sightings.insert(Sighting {
+            kind,
+            node: self.config.name.clone(),
+            resource: resource.name.clone(),
+            object: format!("{object:.200}"),
+        });
     }
 
     /// Makes a resource count as running outside.
@@ -95,7 +99,8 @@ struct Sentry {
 /// The configuration cannot be read.
 pub fn run(config: &Path) -> Result<(), NodeError> {
     let config = Node::load(config)?.config;
-    let (mut sentry, callers) = (Sentry::default(), Callers::listen(&config.run_dir));
+    let mut sentry = Sentry::default();
+    let callers = Callers::listen(&config.run_dir);
     let mut rules = rules::Rules::default();
     for round in (0..THOROUGH).cycle() {
         if let (Err(e), 0) = (rules.repair(&config.run_dir), round) {
@@ -145,14 +150,17 @@ fn resources(config: &Config) -> Result<Option<Vec<ResourceStatus>>, ClientError
 fn possible_here<'a>(all: &'a [ResourceStatus], node: &str) -> Vec<&'a ResourceStatus> {
     let mut elsewhere = BTreeSet::new();
     for resource in all {
-        let (group, definition) = (&*resource.group, instances::definition(&resource.group));
+        let group = &*resource.group;
+        let definition = instances::definition(&resource.group);
         let owners = resource.policy.get("possible_owners").filter(|owners| !owners.is_empty());
         if owners.is_some_and(|owners| owners.split(',').all(|owner| owner != node)) {
             elsewhere.insert(group);
         }
         if instances::is_instance(group) {
             elsewhere.insert(definition);
-            elsewhere.extend((group != instances::name(definition, node)).then_some(group));
+            if group != instances::name(definition, node) {
+                elsewhere.insert(group);
+            }
         }
     }
     all.iter().filter(|resource| !elsewhere.contains(&*resource.group)).collect()
@@ -209,7 +217,9 @@ impl Sentry {
                 tracing::warn!("{e}; the kernel needs CONFIG_INET_DIAG");
             }
         }
-        if let Some(&resource) = look.resources.first().filter(|_| !self.lists_sockets) {
+        if let Some(&resource) = look.resources.first()
+            && !self.lists_sockets
+        {
             look.report(SightingKind::Unguarded, resource, "the connections");
         }
     }
@@ -219,7 +229,8 @@ impl Sentry {
         let before = std::mem::take(&mut self.clients);
         self.examined.retain(|id| look.started.contains_key(id) && !look.is_thorough);
         for resource in look.resources.clone() {
-            let (schema, properties) = (kinds::built_in(&resource.kind), &resource.properties);
+            let schema = kinds::built_in(&resource.kind);
+            let properties = &resource.properties;
             let is_decided = properties.contains_key(outside::NAME)
                 || outside::of(&resource.kind, schema, properties).is_some();
             let cgroup = look.started.get(&resource.id).and_then(|entry| entry.what.cgroup());
@@ -250,7 +261,8 @@ impl Sentry {
 }
 
 fn publish(config: &Config, found: &[Sighting]) -> Result<(), ClientError> {
-    let (service, key) = (Service::of_node(&config.run_dir), readiness_key(config.me));
+    let service = Service::of_node(&config.run_dir);
+    let key = readiness_key(config.me);
     match service.read::<Vec<Sighting>>(&key, sightings::VALUE).map(Option::unwrap_or_default) {
         Ok(known) if known == found => Ok(()),
         _ => service.apply(Vec::new(), vec![record::set(key, sightings::VALUE, &found)]),

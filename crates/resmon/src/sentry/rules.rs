@@ -37,7 +37,8 @@ impl Rules {
         }
         owner.prepare_filter()?;
         self.written = ruleset.fingerprint(TABLE)?;
-        let (mut claimed, (entries, unreadable)) = (owner.claimed()?, ledger.all()?);
+        let mut claimed = owner.claimed()?;
+        let (entries, unreadable) = ledger.all()?;
         let known = addresses::claims(&entries);
         claimed.retain(|claim| unreadable.is_empty() && known.iter().all(|own| own.ip != claim.ip));
         let before = std::mem::replace(&mut self.suspected, claimed);

@@ -139,8 +139,10 @@ impl Units {
         look: &mut Look<'_>,
         started: &BTreeSet<String>,
     ) -> Result<(), Fault> {
-        let (permits, present) = (Permits::new(&look.config.run_dir), drop_in::units());
-        let (mut wanted, mut changed) = (started.clone(), Vec::new());
+        let permits = Permits::new(&look.config.run_dir);
+        let present = drop_in::units();
+        let mut wanted = started.clone();
+        let mut changed = Vec::new();
         for resource in look.resources.clone() {
             let Some(known) = self.0.get_mut(&resource.id) else { continue };
             let has_drop_in = present.contains(&known.unit.id);
@@ -153,7 +155,9 @@ impl Units {
             match known.guard(&permits, started) {
                 Ok(is_outdated) => {
                     known.is_guarded = true;
-                    changed.extend(is_outdated.then_some(&resource.id));
+                    if is_outdated {
+                        changed.push(&resource.id);
+                    }
                 }
                 Err(e) => {
                     tracing::warn!(unit = known.unit.id, "cannot write the drop-in: {e}");
@@ -174,7 +178,8 @@ impl Units {
 
     fn find_strays(&self, look: &mut Look<'_>, started: &BTreeSet<String>) -> Result<(), Fault> {
         let programs = LazyCell::new(by_hand::programs);
-        let (mut names, mut tags) = (BTreeMap::new(), BTreeMap::new());
+        let mut names = BTreeMap::new();
+        let mut tags = BTreeMap::new();
         for resource in look.resources.clone() {
             let Some(known) = self.of(resource) else { continue };
             let commands = || known.service.commands.lines();

@@ -105,7 +105,8 @@ impl Zone<'_> {
         name: &str,
         go_on: GoOn<'_>,
     ) -> Result<Change, Fault> {
-        let (ttl_s, back) = (self.ttl_s, backwards(ip));
+        let ttl_s = self.ttl_s;
+        let back = backwards(ip);
         let mut lines = no_alias(&back);
         let _ = write!(lines, "update delete {back} PTR\nupdate add {back} {ttl_s} PTR {name}.\n");
         self.change(&lines, go_on)

@@ -45,7 +45,8 @@ impl Published {
 
     fn parse(words: &[String]) -> Option<Self> {
         let [kind, first, second] = words else { return None };
-        let (first, second) = (first.clone(), second.clone());
+        let first = first.clone();
+        let second = second.clone();
         Some(match kind.as_str() {
             "nfs" => Self::Nfs { path: first, fsid: second },
             "smb" => Self::Smb { share: first, path: second },
@@ -67,9 +68,12 @@ impl Published {
 /// `go_on` that refuses once a time is over.
 pub(crate) fn within(time: Duration) -> impl Fn() -> Result<(), Fault> {
     let until = boottime() + time;
-    move || match boottime() < until {
-        true => Ok(()),
-        false => Err(Fault(format!("it took more than {} s", time.as_secs()))),
+    move || {
+        if boottime() < until {
+            Ok(())
+        } else {
+            Err(Fault(format!("it took more than {} s", time.as_secs())))
+        }
     }
 }
 

@@ -27,8 +27,11 @@ impl LeaseWriter {
     pub fn open(fd: BorrowedFd<'_>, me: NodeInc) -> Result<Self, SectionError> {
         let instance = instance_of(&check(fd)?)?;
         if instance != me {
-            let (node, found) = (u64::from(instance.node.get()), instance.inc.0);
-            return Err(SectionError::OtherInstance { node, found, wanted: me });
+            return Err(SectionError::OtherInstance {
+                node: u64::from(instance.node.get()),
+                found: instance.inc.0,
+                wanted: me,
+            });
         }
         let map = WriteMap::new(fd, HEAD)
             .map_err(|source| SectionError::Kernel { act: "map", source })?;

@@ -54,14 +54,24 @@ impl Visitor {
         let hash = Sha256::digest(token.expose());
         let known =
             access.tokens.iter().find(|t| t.is_valid(now_s) && t.hash == hash.as_slice())?;
-        let (user, kind) = (known.name.clone(), Kind::Program(known.id()));
-        Some(Self { user, right: known.right, ends_s: known.ends_s, token, kind })
+        Some(Self {
+            user: known.name.clone(),
+            right: known.right,
+            ends_s: known.ends_s,
+            token,
+            kind: Kind::Program(known.id()),
+        })
     }
 
     fn of(session: Session, token: Secret) -> Self {
         // What needs a shell on a node is not to be had by a session.
-        let (user, right) = (session.user.clone(), session.right.min(Right::Administrator));
-        Self { user, right, ends_s: session.ends_s, token, kind: Kind::Session(session) }
+        Self {
+            user: session.user.clone(),
+            right: session.right.min(Right::Administrator),
+            ends_s: session.ends_s,
+            token,
+            kind: Kind::Session(session),
+        }
     }
 
     /// A user with a new session.
@@ -72,8 +82,13 @@ impl Visitor {
     }
 
     pub(super) fn told(&self) -> LoggedIn {
-        let (user, ends_ms) = (self.user.clone(), self.ends_s.saturating_mul(1000));
-        LoggedIn { user, right: self.right, ends_ms, token: None, session: None }
+        LoggedIn {
+            user: self.user.clone(),
+            right: self.right,
+            ends_ms: self.ends_s.saturating_mul(1000),
+            token: None,
+            session: None,
+        }
     }
 
     /// The answer to a login. A program's token also gets a session, which ends with it.
@@ -106,7 +121,8 @@ impl Signer<'_> {
     }
 
     fn session(&self, user: &str, right: Right) -> Session {
-        let (began_s, right) = (self.now_s, right.min(Right::Administrator));
+        let began_s = self.now_s;
+        let right = right.min(Right::Administrator);
         let ends_s = began_s + SESSION_S;
         Session { id: self.id(), user: user.to_owned(), right, began_s, ends_s, of_token: None }
     }
@@ -142,8 +158,10 @@ impl Link {
         let shown = Bytes::parse(shown).filter(|shown| shown.0.len() == SIGNATURE_BYTES)?;
         signature(authority, LINK, said.as_bytes()).verify_truncated_left(&shown.0).ok()?;
         let mut parts = said.splitn(4, '.');
-        let (id, right) = (parts.next()?.to_owned(), parts.next()?.parse().ok()?);
-        let (ends_s, user) = (parts.next()?.parse().ok()?, parts.next()?.to_owned());
+        let id = parts.next()?.to_owned();
+        let right = parts.next()?.parse().ok()?;
+        let ends_s = parts.next()?.parse().ok()?;
+        let user = parts.next()?.to_owned();
         Some(Self { id, right, ends_s, user })
     }
 }

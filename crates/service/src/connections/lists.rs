@@ -58,7 +58,8 @@ impl Own {
         }
         let earlier = self.former.take().map(|former| former.connections).unwrap_or_default();
         let connections = union(connections, &earlier, 2 * CONNECTIONS_MAX);
-        let (count, address) = (connections.len(), self.address);
+        let count = connections.len();
+        let address = self.address;
         tracing::info!("resetting {count} connections to the former owner of {address}");
         self.former = Some(Former { connections, next: now, rounds: 0 });
     }
@@ -92,12 +93,20 @@ impl Lists {
         match command {
             MonitorCommand::Online { call, resource, .. } => {
                 if let Some(address) = address_of(resource) {
-                    let (phase, told) = (Phase::Starting { call: *call }, BTreeSet::new());
+                    let phase = Phase::Starting { call: *call };
+                    let told = BTreeSet::new();
                     let drain =
                         kinds::announced_address(resource.kind.name(), &resource.properties)
                             .and_then(|p| p.drain);
-                    let (listed, former, drain_end) = (None, None, None);
-                    let own = Own { address, phase, listed, told, former, drain, drain_end };
+                    let own = Own {
+                        address,
+                        phase,
+                        listed: None,
+                        told,
+                        former: None,
+                        drain,
+                        drain_end: None,
+                    };
                     self.own.insert(resource.id, own);
                 }
             }
@@ -139,7 +148,9 @@ impl Lists {
                 });
                 for young in self.young.values_mut() {
                     young.retain(|&(_, address, connection)| {
-                        connections.extend((address == own.address).then_some(connection));
+                        if address == own.address {
+                            connections.push(connection);
+                        }
                         address != own.address
                     });
                 }

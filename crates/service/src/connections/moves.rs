@@ -97,7 +97,8 @@ impl Moves {
 
     /// Returns the former owner, and the packets that it is to send back.
     pub(super) fn hand_over(&mut self, address: IpAddr) -> Option<(NodeId, Vec<Vec<u8>>)> {
-        let (known, packets) = (self.moves.remove(&address)?, self.take(address));
+        let known = self.moves.remove(&address)?;
+        let packets = self.take(address);
         matches!(known.side, Side::Arriving).then_some((known.partner, packets))
     }
 
@@ -120,8 +121,11 @@ impl Moves {
             match self.moves.get(&syn.address).map(|known| &known.side) {
                 None => opened.entry(syn.address).or_default().push(syn.connection),
                 Some(Side::Left { interface, to }) => {
-                    let (interface, packets) = (interface.clone(), Vec::from_iter(syn.packet));
-                    self.steps.push(Step::Repeat { interface, to: *to, packets });
+                    self.steps.push(Step::Repeat {
+                        interface: interface.clone(),
+                        to: *to,
+                        packets: Vec::from_iter(syn.packet),
+                    });
                 }
                 Some(_) => self.syns.push_back(syn),
             }
@@ -143,7 +147,8 @@ impl Moves {
 
     /// One packet for each connection.
     fn take(&mut self, address: IpAddr) -> Vec<Vec<u8>> {
-        let (mut taken, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut taken = Vec::new();
+        let mut seen = BTreeSet::new();
         self.syns.retain_mut(|syn| {
             taken.extend(
                 syn.packet.take_if(|_| syn.address == address && seen.insert(syn.connection)),

@@ -28,7 +28,8 @@ impl Effects {
         let Some(network) = network else { return };
         let home = Home { address: address.ip, interface: network.interface.clone() };
         let former = self.connections.moves.start(&resource.group, resource.id, home);
-        if let Some(former) = former.filter(|_| address.drain.is_some())
+        if let Some(former) = former
+            && address.drain.is_some()
             && let Some(ip) =
                 self.config.nodes.get(&former).and_then(|n| n.addresses.get(&network.id))
         {
@@ -75,7 +76,8 @@ impl Effects {
     }
 
     pub(crate) fn on_client_news(&mut self, from: NodeId, news: ClientNews) {
-        let (now, own) = (boottime(), &mut self.connections);
+        let now = boottime();
+        let own = &mut self.connections;
         match news {
             ClientNews::Opened(list) => own.lists.opened(now, from, list),
             ClientNews::Leaving { address } => {

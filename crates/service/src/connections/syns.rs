@@ -40,8 +40,9 @@ impl Syns {
         let shared =
             Arc::new(Shared { watched: Mutex::default(), listener: Mutex::default(), done });
         let named = |name: &str| thread::Builder::new().name(name.into()).stack_size(256 << 10);
-        let ((steps, inbox), one, other) =
-            (bounded(QUEUE), Arc::clone(&shared), Arc::clone(&shared));
+        let (steps, inbox) = bounded(QUEUE);
+        let one = Arc::clone(&shared);
+        let other = Arc::clone(&shared);
         named("moves").spawn(move || one.work(&inbox))?;
         let listener = named("syns").spawn(move || other.listen())?.thread().clone();
         Ok(Self { shared, listener, steps })
@@ -93,7 +94,8 @@ impl Shared {
     }
 
     fn work(&self, steps: &Receiver<Step>) {
-        let (mut gate, mut warned) = (None, false);
+        let mut gate = None;
+        let mut warned = false;
         for step in steps {
             if let Err(e) = self.carry_out(&mut gate, step)
                 && !std::mem::replace(&mut warned, true)

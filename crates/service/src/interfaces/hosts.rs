@@ -52,7 +52,9 @@ impl Hosts {
 
     /// A route goes with its carrier or its lease, so the last known gateways stay.
     pub(super) fn set_gateways(&mut self, found: Vec<IpAddr>) {
-        if let Some(gateways) = self.gateways.as_mut().filter(|_| !found.is_empty()) {
+        if let Some(gateways) = self.gateways.as_mut()
+            && !found.is_empty()
+        {
             *gateways = found;
         }
     }

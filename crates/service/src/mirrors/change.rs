@@ -23,7 +23,8 @@ fn replanned(stored: &Stored, plan: &Plan) -> Transaction {
 }
 
 fn not_now(shown: &MirrorStatus, verb: &str) -> ErrorReply {
-    let (name, summary) = (&shown.name, &shown.summary);
+    let name = &shown.name;
+    let summary = &shown.summary;
     let what = format!("disk '{name}' can be {verb} only while it is in sync; now: {summary}");
     refusal(ErrorKind::Busy, what, format!("see 'wolfpack disk show {name}'"))
         .because(Reason::State)
@@ -56,7 +57,8 @@ pub(super) fn grow(
     bytes: u64,
     device_only: bool,
 ) -> Result<Transaction, ErrorReply> {
-    let (stored, bytes) = (seen.one(name)?, checked_size(bytes)?);
+    let stored = seen.one(name)?;
+    let bytes = checked_size(bytes)?;
     let shown = seen.shown(&stored.mirror);
     // A size that was asked for and could not be had may be taken back, unless a volume has it already.
     let room = stored.mirror.reports.iter().flatten().map(|r| r.room_bytes).max().unwrap_or(0);
@@ -114,7 +116,8 @@ pub(super) fn remove(seen: &Seen, name: &str) -> Result<Transaction, ErrorReply>
 
 pub(super) fn verify(seen: &Seen, name: &str) -> Result<Transaction, ErrorReply> {
     let stored = seen.one(name)?;
-    let (plan, shown) = (&stored.mirror.plan, seen.shown(&stored.mirror));
+    let plan = &stored.mirror.plan;
+    let shown = seen.shown(&stored.mirror);
     if !matches!(shown.health, Health::InSync | Health::Differing) {
         return Err(not_now(&shown, "compared"));
     }
@@ -132,8 +135,10 @@ pub(super) fn choose(
 ) -> Result<Transaction, ErrorReply> {
     let stored = seen.one(name)?;
     let mirror = &stored.mirror;
-    let (shown, place) = (seen.shown(mirror), place_of(seen, mirror, keep)?);
-    let (kept, other) = (&shown.copies[place], &shown.copies[1 - place]);
+    let shown = seen.shown(mirror);
+    let place = place_of(seen, mirror, keep)?;
+    let kept = &shown.copies[place];
+    let other = &shown.copies[1 - place];
     let look = format!("see 'wolfpack disk show {name}'");
     let needless = match shown.health {
         Health::Diverged | Health::Differing => false,
@@ -187,20 +192,22 @@ pub(super) fn replace(
 ) -> Result<Transaction, ErrorReply> {
     let stored = seen.one(name)?;
     let mirror = &stored.mirror;
-    let (shown, place) = (seen.shown(mirror), place_of(seen, mirror, given_up)?);
-    let (old, survivor) = (&mirror.plan.copies[place], &mirror.plan.copies[1 - place]);
-    let (left, node) = (&shown.copies[1 - place], seen.node(&on.node)?);
+    let shown = seen.shown(mirror);
+    let place = place_of(seen, mirror, given_up)?;
+    let old = &mirror.plan.copies[place];
+    let survivor = &mirror.plan.copies[1 - place];
+    let left = &shown.copies[1 - place];
+    let node = seen.node(&on.node)?;
     can_be_given_up(seen, &shown, place)?;
     if node == survivor.node {
         let what = format!("node '{}' has the other copy of disk '{name}'", left.node);
         return Err(invalid(what, "choose another node"));
     }
-    let [own, new] = match node == old.node && *line == Line::default() {
-        true => [survivor.address.ip(), old.address.ip()],
-        false => {
-            let keep = Some(survivor.address.ip());
-            between(line, &seen.networks, [&left.node, &on.node], keep)?
-        }
+    let [own, new] = if node == old.node && *line == Line::default() {
+        [survivor.address.ip(), old.address.ip()]
+    } else {
+        let keep = Some(survivor.address.ip());
+        between(line, &seen.networks, [&left.node, &on.node], keep)?
     };
     let mut plan = Plan { secret: fresh.secret, ..mirror.plan.clone() };
     if plan.bytes == 0 {
@@ -232,7 +239,9 @@ pub(super) fn replace(
 }
 
 fn can_be_given_up(seen: &Seen, shown: &MirrorStatus, place: usize) -> Result<(), ErrorReply> {
-    let (name, node, left) = (&shown.name, &shown.copies[place].node, &shown.copies[1 - place]);
+    let name = &shown.name;
+    let node = &shown.copies[place].node;
+    let left = &shown.copies[1 - place];
     if shown.health == Health::New {
         let advice = format!("run 'wolfpack disk remove {name}', and make it again");
         return Err(invalid(format!("disk '{name}' has no up-to-date copy yet"), advice));
@@ -252,7 +261,8 @@ fn can_be_given_up(seen: &Seen, shown: &MirrorStatus, place: usize) -> Result<()
 
 /// Whether there is one or not.
 fn forget_report(name: &str, node: NodeId) -> [TreeOp; 2] {
-    let (key, name) = (Mirror::key(name), report_value(node));
+    let key = Mirror::key(name);
+    let name = report_value(node);
     let value = TreeValue::Dword(0);
     [
         TreeOp::SetValue { key: key.clone(), name: name.clone(), value },

@@ -54,7 +54,9 @@ pub(super) fn between(
             (None, Some(ip)) => n.addresses.get(a) == Some(&ip),
             (None, None) => n.cluster,
         };
-        if let Some(name) = line.network.as_ref().filter(|_| !networks.iter().any(|n| wanted(&n))) {
+        if let Some(name) = line.network.as_ref()
+            && !networks.iter().any(|n| wanted(&n))
+        {
             let names: Vec<&str> = networks.iter().map(|n| n.name.as_str()).collect();
             let what = format!("network '{name}' does not exist");
             let advice = format!("the networks are {}", names.join(", "));
@@ -94,7 +96,8 @@ pub(super) fn between(
 
 /// Refuses a node that is gone, and a volume or a port that something else has. `name`: of the copy's own mirror.
 pub(super) fn check_copy(seen: &Seen, name: &str, copy: &Replica) -> Result<(), ErrorReply> {
-    let (node, path) = (seen.name(copy.node), copy.volume.path(name));
+    let node = seen.name(copy.node);
+    let path = copy.volume.path(name);
     if seen.status.nodes.iter().any(|n| n.name == node && n.state == NodeState::Evicted) {
         return Err(invalid(format!("node '{node}' is evicted"), "choose another node"));
     }
@@ -175,7 +178,8 @@ pub(super) fn mirror(
     new: &NewMirror,
     fresh: Fresh,
 ) -> Result<Transaction, ErrorReply> {
-    let (name, [first, second]) = (&new.disk, checked(new)?);
+    let name = &new.disk;
+    let [first, second] = checked(new)?;
     if seen.names.contains(name) || seen.disks.iter().any(|d| d.name == *name) {
         let advice = "choose another name, or remove it first";
         return Err(refusal(ErrorKind::Exists, format!("disk '{name}' already exists"), advice));

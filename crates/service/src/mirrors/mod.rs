@@ -26,7 +26,8 @@ use crate::post::Post;
 
 impl Effects {
     pub(crate) fn change_mirror(&self, id: u64, call: Call) -> Result<Option<Input>, ErrorReply> {
-        let (calls, done) = (self.calls.clone(), self.jobs.clone());
+        let calls = self.calls.clone();
+        let done = self.jobs.clone();
         let networks = node_addresses::all(&self.config);
         let work = move || {
             let reply = serve(&calls, networks, call).unwrap_or_else(Reply::Error);

@@ -24,12 +24,13 @@ pub(crate) fn look(calls: &Post<ApiCall>, run_dir: &Path, me: NodeId) {
 }
 
 fn mark(calls: &Post<ApiCall>, mirror: &str, me: NodeId) -> Option<()> {
-    let (key, name) = (tree_key(calls, &Mirror::key(mirror)).ok()??, report_value(me));
+    let key = tree_key(calls, &Mirror::key(mirror)).ok()??;
+    let name = report_value(me);
     let get = |wanted: &str| key.values.iter().find(|v| v.name == wanted).map(|v| &v.value);
     let read = Mirror::from_tree(mirror, get).ok()?;
     let report = read.reports[read.place_of(me)?].clone().filter(|report| !report.silent)?;
-    let (ops, value) =
-        (vec![set(mirror, &name, &Report { silent: true, ..report })], get(&name)?.clone());
+    let ops = vec![set(mirror, &name, &Report { silent: true, ..report })];
+    let value = get(&name)?.clone();
     let preconditions = vec![Precondition::ValueEquals { key: key.key.clone(), name, value }];
     let transaction = Transaction { preconditions, ops };
     ask(calls, Request::TreeApply { transaction }.into()).ok().map(drop)

@@ -24,7 +24,7 @@ impl Records<'_> {
         };
         let nodes = || self.database.active_nodes();
         let names = nodes().map(|node| &node.name).chain(&access.api.names);
-        let authority = access.authority.as_ref().filter(|_| access.certificate.is_none());
+        let authority = if access.certificate.is_none() { access.authority.as_ref() } else { None };
         let scope = authority.and_then(|authority| authority.scope.as_ref());
         let short =
             access.tokens.iter().filter(|t| t.ends_s.saturating_sub(t.made_s) < 2 * NOTICE_S);

@@ -79,10 +79,14 @@ impl Records<'_> {
 
     /// A cancelled job holds nothing back: the drained node may be the last one that works.
     pub(super) fn harm_to_job(&self, request: &Request) -> Option<ErrorReply> {
-        let number = self.database.set_by(KEY, ORDER_VALUE).filter(|_| request.changes())?;
-        let job = self
-            .summary(&jobs::key(number))
-            .filter(|_| self.read(KEY, CANCEL_VALUE) != Some(number))?;
+        let number = self.database.set_by(KEY, ORDER_VALUE)?;
+        if !request.changes() {
+            return None;
+        }
+        let job = self.summary(&jobs::key(number))?;
+        if self.read(KEY, CANCEL_VALUE) == Some(number) {
+            return None;
+        }
         let what = match (request, job.drained()) {
             (Request::NodeResume { node } | Request::NodeEvict { node }, Some(drained))
                 if node == drained =>
@@ -106,7 +110,11 @@ impl Records<'_> {
     /// None also if the job has changed without it.
     fn summary(&self, key: &str) -> Option<Summary> {
         let changed = |name| self.database.set_by(key, name);
-        self.read(key, SUMMARY_VALUE).filter(|_| changed(SUMMARY_VALUE) == changed(JOB_VALUE))
+        if changed(SUMMARY_VALUE) == changed(JOB_VALUE) {
+            self.read(key, SUMMARY_VALUE)
+        } else {
+            None
+        }
     }
 
     pub(super) fn jobs_status(&self) -> JobsStatus {

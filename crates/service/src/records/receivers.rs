@@ -44,7 +44,9 @@ impl Records<'_> {
             old.map(|name| TreeOp::DeleteValue { key: key.clone(), name: name.clone() }),
         );
         ops.push(set(key.clone(), CHANNEL_VALUE, channel));
-        ops.extend((!options.is_default()).then(|| set(key.clone(), OPTIONS_VALUE, options)));
+        if !options.is_default() {
+            ops.push(set(key.clone(), OPTIONS_VALUE, options));
+        }
         let precondition = match self.receiver_key(name) {
             Ok(_) if replace => Precondition::KeyExists { key },
             Ok(_) => return Err(refusal(ErrorKind::Exists, name, "already exists")),

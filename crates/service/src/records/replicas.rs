@@ -33,9 +33,12 @@ impl Records<'_> {
         let database = self.database;
         let resource = database.replica_of(group).map_err(|e| refused(&e))?;
         let node = database.node_by_name(name).map_err(|e| refused(&e))?.id;
-        let role = |node| match self.members.contains(&node) {
-            true => database.report_of(resource, node).role,
-            false => Role::Stopped,
+        let role = |node| {
+            if self.members.contains(&node) {
+                database.report_of(resource, node).role
+            } else {
+                Role::Stopped
+            }
         };
         let record = database.record_of(resource);
         let (record, primary) = record

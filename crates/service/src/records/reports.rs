@@ -63,7 +63,9 @@ impl Records<'_> {
                     is_vital,
                 }));
             }
-            if let Some(remedy) = entries(API_BLOCKED).first().filter(|_| status.api.is_some()) {
+            if let Some(remedy) = entries(API_BLOCKED).first()
+                && status.api.is_some()
+            {
                 status.api_blocked.insert(name.clone(), remedy.clone());
             }
             if status.quorum.witness.iter().any(|place| entries(LOCAL_WITNESS).contains(place)) {

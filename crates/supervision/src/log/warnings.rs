@@ -66,9 +66,12 @@ pub(super) struct Warnings;
 
 impl<S: Subscriber> Layer<S> for Warnings {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let Some(take) = TAKER.get().filter(|_| *event.metadata().level() <= Level::WARN) else {
+        let Some(take) = TAKER.get() else {
             return;
         };
+        if *event.metadata().level() > Level::WARN {
+            return;
+        }
         let mut line = Line::default();
         event.record(&mut line);
         let mut recent = lock(&RECENT);

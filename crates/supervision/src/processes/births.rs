@@ -34,7 +34,8 @@ pub fn note_start(tag: Tag) {
 pub(super) fn listing(tag: Option<Tag>) -> Option<Vec<Key>> {
     let entries = fs::read_dir("/proc").and_then(Iterator::collect::<Result<Vec<_>, _>>).ok()?;
     let key = |entry: &fs::DirEntry| Some((entry.file_name().to_str()?.parse().ok()?, entry.ino()));
-    let (keys, now) = (entries.iter().filter_map(key), boottime());
+    let keys = entries.iter().filter_map(key);
+    let now = boottime();
     let start = tag.and_then(|tag| lock(&STARTS).get(&tag).copied());
     let mut listed = lock(&FIRST_LISTED);
     *listed = keys.map(|key| (key, listed.get(&key).copied().unwrap_or(now))).collect();

@@ -62,7 +62,8 @@ fn bearers<T>(
     read: fn(i32) -> Option<T>,
     matches: impl Fn(&T) -> bool,
 ) -> Option<Vec<i32>> {
-    let (now, mut found) = (boottime(), Vec::new());
+    let now = boottime();
+    let mut found = Vec::new();
     lock(known).retain(|_, sign| now < sign.read + 2 * BELIEVED);
     // Threads that search together use each other's reads. None holds the lock during a read, which
     // may wait for the memory of its process.
@@ -72,7 +73,9 @@ fn bearers<T>(
             sign => sign.map_or_else(boottime, |sign| sign.since),
         };
         let sign = Sign { since, read: boottime(), value: read(key.0)? };
-        found.extend(matches(&sign.value).then_some(key.0));
+        if matches(&sign.value) {
+            found.push(key.0);
+        }
         lock(known).insert(key, sign);
     }
     Some(found)

@@ -85,7 +85,8 @@ impl Health {
                 if since.elapsed() < limit {
                     return Ok(());
                 }
-                let (device, ms) = (self.device.display(), since.elapsed().as_millis());
+                let device = self.device.display();
+                let ms = since.elapsed().as_millis();
                 Err(Fault(format!("{device} has answered no read for {ms} ms")))
             }
         }

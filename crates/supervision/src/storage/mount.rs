@@ -95,7 +95,8 @@ pub fn attach(
         );
         return Err(Fault(what));
     }
-    let (flags, data) = (options.flags, options.data.as_str());
+    let flags = options.flags;
+    let data = options.data.as_str();
     mount(Some(source), point, Some(filesystem.name()), flags, Some(data)).map_err(|e| {
         Fault(format!(
             "cannot mount {} ({}) on {}: {}",
@@ -127,7 +128,8 @@ pub fn bind(device: DeviceNumber, source: &Path, point: &Path) -> Result<(), Fau
         fs::create_dir_all(point)?;
         Ok(mount(Some(source), point, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
     };
-    let (source, point) = (source.display(), point.display());
+    let source = source.display();
+    let point = point.display();
     // wolfpack-jobs removes the empty mount points of an idle role, and may just have looked.
     bind().or_else(|_| bind()).map_err(|e| Fault(format!("cannot mount {source} on {point}: {e}")))
 }

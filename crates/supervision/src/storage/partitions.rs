@@ -45,7 +45,8 @@ fn read(line: &str) -> Option<(u8, u64, u64)> {
 /// # Errors
 /// There is none; with those that there are.
 pub fn device(gate: &Gate, number: u8) -> Result<DeviceNumber, Fault> {
-    let (wanted, above) = (gate.partition_name(number), gate::above(gate.number()));
+    let wanted = gate.partition_name(number);
+    let above = gate::above(gate.number());
     let found = above.iter().find(|n| gate::mapper_name(**n).as_ref() == Some(&wanted));
     found.copied().ok_or_else(|| {
         let mut there: Vec<String> = above.iter().filter_map(|n| gate::mapper_name(*n)).collect();

@@ -104,7 +104,8 @@ impl Search<'_> {
     fn run(&self) -> Result<Vec<Component>, Fault> {
         let mut own = BTreeSet::from_iter(self.service.triggered_by.iter().cloned());
         own.insert(self.service.id.clone());
-        let (mut found, mut queue) = (Vec::new(), VecDeque::from([self.service.clone()]));
+        let mut found = Vec::new();
+        let mut queue = VecDeque::from([self.service.clone()]);
         while let Some(above) = queue.pop_front() {
             for name in started_with(&above) {
                 if own.contains(name) || (self.is_taken)(name) {
@@ -127,7 +128,8 @@ impl Search<'_> {
 
     /// Whether every chain of units that would start this one begins in the application.
     fn is_private(&self, unit: &State, own: &BTreeSet<String>) -> Result<bool, Fault> {
-        let (mut seen, mut open) = (BTreeSet::from([unit.id.clone()]), vec![unit.clone()]);
+        let mut seen = BTreeSet::from([unit.id.clone()]);
+        let mut open = vec![unit.clone()];
         while let Some(state) = open.pop() {
             // A person or a program starts a unit that no other one does.
             let is_beginning = state.started_by.is_empty() && state.id != unit.id;
@@ -152,9 +154,8 @@ mod tests {
     /// The components of `shop.service`, where each pair is a dependency. `api.service` is of its group,
     /// and `db.service` of another one.
     fn found(pairs: &[(&str, &str)], change: impl Fn(&mut State)) -> String {
-        let full = |name: &str| match name.contains('.') {
-            true => name.to_owned(),
-            false => format!("{name}.service"),
+        let full = |name: &str| {
+            if name.contains('.') { name.to_owned() } else { format!("{name}.service") }
         };
         let read = |name: &str| {
             let mut state =

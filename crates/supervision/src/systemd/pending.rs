@@ -33,7 +33,8 @@ pub(super) fn follow(name: &str) {
 
 /// False is only a hint: that listing may be older than the unit's job, or have failed.
 pub(super) fn is_pending(name: &str) -> bool {
-    let (mut listing, begun) = (lock(&LISTING), boottime());
+    let mut listing = lock(&LISTING);
+    let begun = boottime();
     if listing.pending.contains(name) && listing.due.take_if(|due| *due <= begun).is_some() {
         let names = listing.pending.clone();
         drop(listing);

@@ -23,9 +23,12 @@ const LOOK: Duration = Duration::from_millis(20);
 /// outlive a run, as with the sessions of sshd, or if each run is a job that may leave a daemon behind.
 pub fn command(service: &State) -> io::Result<Option<Vec<String>>> {
     let ends_all = service.kills_its_cgroup && !service.is_oneshot;
-    let Some(Tag(slack)) = Tag::of_unit(service.slack).filter(|_| ends_all) else {
+    let Some(Tag(slack)) = Tag::of_unit(service.slack) else {
         return Ok(None);
     };
+    if !ends_all {
+        return Ok(None);
+    }
     let program = std::env::current_exe()?.display().to_string();
     // The kernel appends this word when an upgrade has replaced the file.
     let program = program.trim_end_matches(" (deleted)");

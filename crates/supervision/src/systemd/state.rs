@@ -45,22 +45,22 @@ pub struct State {
     /// Its own name: it may have been asked for by another one.
     pub id: String,
     /// The sockets and paths that start it on demand.
-    pub(crate) triggered_by: Vec<String>,
+    pub triggered_by: Vec<String>,
     /// What a timer or socket starts.
     pub triggers: Vec<String>,
     /// A socket that starts an instance for each connection.
     pub accepts: bool,
     pub slice: String,
     /// Its last stop was asked for, and did not follow from the end of its process.
-    pub(crate) stop_was_asked: bool,
+    pub stop_was_asked: bool,
     /// `loaded`, `not-found`, `masked`, ...
     pub load_state: String,
     /// The arguments of its `Condition...=` settings.
-    pub(crate) conditions: Vec<String>,
+    pub conditions: Vec<String>,
     /// Those of its `ExecCondition=` commands.
-    pub(crate) exec_conditions: Vec<String>,
+    pub exec_conditions: Vec<String>,
     /// Its commands run in a root directory of their own.
-    pub(crate) has_own_root: bool,
+    pub has_own_root: bool,
     /// `TimerSlackNSec=`; 0 unless it is a service.
     pub slack: u64,
     /// One line for each `ExecStart=`.
@@ -68,7 +68,7 @@ pub struct State {
     pub directory: PathBuf,
     pub is_oneshot: bool,
     /// Its `KillMode=` ends all processes of a run, and not only the main one.
-    pub(crate) kills_its_cgroup: bool,
+    pub kills_its_cgroup: bool,
     /// It stays active without a process.
     pub remains: bool,
     pub has_stop_command: bool,
@@ -79,9 +79,9 @@ pub struct State {
     /// The loaded units that need or trigger it.
     pub started_by: Vec<String>,
     /// Its file is where packages put theirs.
-    pub(crate) is_packaged: bool,
+    pub is_packaged: bool,
     /// It is of the early boot, or D-Bus starts it on demand.
-    pub(crate) is_basic: bool,
+    pub is_basic: bool,
     /// See [`WORK_SLICE`].
     pub work_slice: Option<String>,
     /// See [`WORK_IS_STOPPED`].

@@ -53,8 +53,11 @@ pub(super) struct Named {
 
 impl Named {
     pub(super) fn of(peer: &FilePeer) -> Self {
-        let (addresses, public_key) = (peer.addresses.clone(), peer.public_key);
-        Self { addresses, public_key, since: peer.since.map(Seq) }
+        Self {
+            addresses: peer.addresses.clone(),
+            public_key: peer.public_key,
+            since: peer.since.map(Seq),
+        }
     }
 
     /// Whether it was written after this section, and for the same machine.

@@ -22,7 +22,9 @@ pub struct Chain<'a> {
 /// Follows the causes of an event among those that `find` knows. It ends whatever the events say:
 /// a circle (which no node makes, but bytes from elsewhere may claim) is cut where it closes.
 pub fn chain<'a>(find: impl Fn(EventId) -> Option<&'a StampedEvent>, id: EventId) -> Chain<'a> {
-    let (mut links, mut seen, mut next) = (Vec::new(), BTreeSet::new(), Some(id));
+    let mut links = Vec::new();
+    let mut seen = BTreeSet::new();
+    let mut next = Some(id);
     while let Some(id) = next {
         let Some(event) = find(id).filter(|_| links.len() < LINKS_MAX && seen.insert(id)) else {
             break;
@@ -46,7 +48,9 @@ impl Chain<'_> {
             let _ = writeln!(out, "{:width$}{lead}{line}", "", width = 2 * depth);
             depth += 1;
         };
-        if let Some(id) = self.missing.filter(|_| !self.links.is_empty()) {
+        if let Some(id) = self.missing
+            && !self.links.is_empty()
+        {
             say(format!("(event {id}, which this node does not have)"));
         }
         for e in &self.links {

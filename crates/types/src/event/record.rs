@@ -52,8 +52,16 @@ impl StampedEvent {
     #[must_use]
     pub fn plain(id: EventId, node: impl Into<String>, event: Event) -> Self {
         let number = id.number;
-        let (node, about) = (node.into(), About::default());
-        Self { id, cause: None, number, wall_us: 0, boot_us: 0, node, about, event }
+        Self {
+            id,
+            cause: None,
+            number,
+            wall_us: 0,
+            boot_us: 0,
+            node: node.into(),
+            about: About::default(),
+            event,
+        }
     }
 
     /// Its size on the wire, about: names and text, and a constant for the rest.

@@ -46,9 +46,10 @@ pub fn survives(cluster: &mut Cluster, by: NodeId, lost: NodeId) -> Verdict {
     let mut expected = places(cluster);
     for moved in &forecast.moves {
         // Of a place that is drawn, it is foretold only that there is one.
-        match moved.decision.because.contains("at random") {
-            true => expected.remove(&moved.group),
-            false => expected.insert(moved.group.clone(), moved.to.clone()),
+        if moved.decision.because.contains("at random") {
+            expected.remove(&moved.group);
+        } else {
+            expected.insert(moved.group.clone(), moved.to.clone());
         };
     }
     cluster.end(lost, End::PowerCut);

@@ -254,9 +254,10 @@ impl World {
     fn restore(&mut self) {
         // No late request fits: it would follow the version of the former database.
         let version = self.record.version + 1000;
-        self.set_record(match self.rules.holds(Rule::MirrorReset) {
-            true => MirrorRecord::after_reset(version, self.now / 1000),
-            false => MirrorRecord { version, ..self.backup },
+        self.set_record(if self.rules.holds(Rule::MirrorReset) {
+            MirrorRecord::after_reset(version, self.now / 1000)
+        } else {
+            MirrorRecord { version, ..self.backup }
         });
     }
 

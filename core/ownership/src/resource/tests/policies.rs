@@ -89,9 +89,10 @@ fn what_was_repaired_during_maintenance_goes_on() {
         rig.policy(1, |r| r.placing.maintenance = true);
         rig.failed(1);
         rig.apply_proposals();
-        let out = match noticed {
-            true => rig.pass(5_000),
-            false => rig.policy(1, |r| r.placing.maintenance = false),
+        let out = if noticed {
+            rig.pass(5_000)
+        } else {
+            rig.policy(1, |r| r.placing.maintenance = false)
         };
         assert_eq!(out, ["check disk"]);
         assert_eq!(rig.done(1, Ok(())), ["tell disk online"]);

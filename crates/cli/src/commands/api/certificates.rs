@@ -36,7 +36,8 @@ impl Certificates<'_> {
         let Some(scope) = access.authority.as_ref().and_then(|a| a.scope.clone()) else {
             return Ok(Vec::new());
         };
-        let (needed, mut with) = (self.needed(api)?, scope.clone());
+        let needed = self.needed(api)?;
+        let mut with = scope.clone();
         needed.iter().for_each(|one| with.add(one));
         // The key does not leave the nodes. `status` says what is missing.
         if with == scope || self.session.is_afar() {

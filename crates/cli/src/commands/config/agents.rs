@@ -21,7 +21,8 @@ pub(super) fn register(
     steps: &[Step],
     wrong: &mut Vec<Wrong>,
 ) -> Result<Vec<Step>, Failure> {
-    let (mut new, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut seen = BTreeSet::new();
+    let mut new = Vec::new();
     for step in steps {
         let Request::ResourceCreate { kind, .. } = &step.request else { continue };
         if !kind.starts_with(AGENT_PREFIX) || !seen.insert(kind) {

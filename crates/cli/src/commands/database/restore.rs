@@ -60,7 +60,8 @@ impl Restore {
                 advice,
             ));
         }
-        let (file, session) = (absolute(&self.file)?, session.patient(RESTORE_PATIENCE));
+        let file = absolute(&self.file)?;
+        let session = session.patient(RESTORE_PATIENCE);
         let restore = |access_from| Request::Restore {
             file: file.clone(),
             dead: self.dead.clone(),

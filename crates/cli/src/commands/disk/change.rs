@@ -101,14 +101,16 @@ pub(super) fn run(session: &Session, output: &mut Output, wanted: &Change) -> Re
     };
     let (shown, text) = match wanted {
         Change::Grow { name, size: bytes, device_only, no_wait } => {
-            let (disk, bytes, device_only) = (name.clone(), *bytes, *device_only);
-            let request = Request::MirrorGrow { disk, bytes, device_only };
+            let bytes = *bytes;
+            let request =
+                Request::MirrorGrow { disk: name.clone(), bytes, device_only: *device_only };
             let shown = carry_out(name, request, (!no_wait).then_some(Goal::Bytes(bytes)))?;
             (shown, grown(&mirror::read(session, name)?.0, *no_wait))
         }
         Change::Replace(Replace { name, node, on, line, no_wait }) => {
             let before = mirror::status(session, name)?.map(|m| m.copies).unwrap_or_default();
-            let (disk, line) = (name.clone(), line.asked()?);
+            let disk = name.clone();
+            let line = line.asked()?;
             let request = Request::MirrorReplace { disk, node: node.clone(), on: on.clone(), line };
             let shown = carry_out(name, request, (!no_wait).then_some(Goal::Met))?;
             let mut text =
@@ -125,11 +127,10 @@ pub(super) fn run(session: &Session, output: &mut Output, wanted: &Change) -> Re
         Change::Verify { name, no_wait } => {
             let request = Request::MirrorVerify { disk: name.clone() };
             let shown = carry_out(name, request, (!no_wait).then_some(Goal::Compared))?;
-            let text = match no_wait {
-                true => format!(
-                    "the copies are being compared; 'wolfpack disk show {name}' has the result"
-                ),
-                false => compared(&shown)?,
+            let text = if no_wait {
+                format!("the copies are being compared; 'wolfpack disk show {name}' has the result")
+            } else {
+                compared(&shown)?
             };
             (shown, text)
         }
@@ -143,7 +144,9 @@ pub(super) fn run(session: &Session, output: &mut Output, wanted: &Change) -> Re
             (shown, format!("disk '{name}' goes on with the copy on '{keep}'"))
         }
         Change::Set { name, rate, wait_after_crash, line } => {
-            let (disk, rate_bytes, wait_s) = (name.clone(), *rate, *wait_after_crash);
+            let disk = name.clone();
+            let rate_bytes = *rate;
+            let wait_s = *wait_after_crash;
             let line = Some(line.asked()?).filter(|line| *line != Default::default());
             let shown =
                 carry_out(name, Request::MirrorSet { disk, rate_bytes, wait_s, line }, None)?;

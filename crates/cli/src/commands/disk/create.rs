@@ -143,10 +143,7 @@ pub(super) fn run(session: &Session, output: &mut Output, wanted: &Create) -> Re
     } else {
         format!(" --set mount_point=/srv/{name}")
     };
-    let tuning = match wanted.adopt {
-        true => format!("\n{TUNING}"),
-        false => String::new(),
-    };
+    let tuning = if wanted.adopt { format!("\n{TUNING}") } else { String::new() };
     let kind = kinds::all().iter().find(|schema| schema.traits.disk.is_some());
     let kind = kind.map_or("TYPE", |schema| &schema.name);
     let text = format!(

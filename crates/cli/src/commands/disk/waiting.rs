@@ -89,7 +89,9 @@ fn hopeless(
                 "start it".into(),
             );
         }
-        if let Some(why) = copy.trouble.as_ref().filter(|_| !chosen) {
+        if let Some(why) = copy.trouble.as_ref()
+            && !chosen
+        {
             let undo = match goal {
                 Goal::Usable => format!(", or run 'wolfpack disk remove {name}'"),
                 _ => String::new(),
@@ -130,7 +132,9 @@ pub(super) fn wait(
     goal: Option<Goal>,
 ) -> Result<MirrorStatus, Failure> {
     let began = Instant::now();
-    let (mut answered, mut together, mut said) = (began, began, String::new());
+    let mut answered = began;
+    let mut together = began;
+    let mut said = String::new();
     let mut reported = began;
     loop {
         match super::mirror::read(session, name) {

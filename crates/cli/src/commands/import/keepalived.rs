@@ -224,7 +224,8 @@ impl<'a> File<'a> {
                 .left_out(alert.line, "'smtp_alert': the file has no 'notification_email'");
         }
         let server = global("smtp_server").and_then(|s| {
-            let (host, port) = (s.word(1)?, s.word(2).unwrap_or("25"));
+            let host = s.word(1)?;
+            let port = s.word(2).unwrap_or("25");
             Some(if host.contains(':') {
                 format!("smtp://[{host}]:{port}")
             } else {

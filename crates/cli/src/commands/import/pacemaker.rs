@@ -318,7 +318,8 @@ impl<'a> Cib<'a> {
         primitives: &[Node<'a, 'a>],
         mut inherited: Inherited,
     ) {
-        let (at, line) = (self.units.len(), self.line(element));
+        let at = self.units.len();
+        let line = self.line(element);
         self.units.push(Unit { line, name: id.to_owned(), ..Unit::default() });
         let grouped = element.has_tag_name("group");
         if grouped {
@@ -380,7 +381,8 @@ impl<'a> Cib<'a> {
         let mut waits: Vec<Waits> =
             self.units.iter_mut().map(|u| std::mem::take(&mut u.after)).collect();
         for (line, who, whom) in circles::cut(&mut waits) {
-            let (who, whom) = (&self.units[who].name, &self.units[whom].name);
+            let who = &self.units[who].name;
+            let whom = &self.units[whom].name;
             let what = format!("that group '{who}' starts after '{whom}', which waits for it");
             self.report.left_out(line, what);
         }
@@ -388,7 +390,8 @@ impl<'a> Cib<'a> {
         let mut waits: Vec<Waits> =
             self.members.iter_mut().map(|m| std::mem::take(&mut m.depends_on)).collect();
         for (line, who, whom) in circles::cut(&mut waits) {
-            let (who, whom) = (&self.members[who].name, &self.members[whom].name);
+            let who = &self.members[who].name;
+            let whom = &self.members[whom].name;
             let what = format!("that '{who}' starts after '{whom}', which waits for it");
             self.report.left_out(line, what);
         }

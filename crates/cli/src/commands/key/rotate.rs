@@ -71,7 +71,8 @@ pub(crate) fn step(
         return Err(Failure::new(Exit::Invalid, what, "create it with 'wolfpack key generate'"));
     }
     let wanted = wanted.used();
-    let (used, also) = (present.used(), present.also());
+    let used = present.used();
+    let also = present.also();
     let target = match (step, also) {
         (RotateStep::Accept, None) if used != wanted => Some((used, Some(wanted))),
         (RotateStep::Switch, Some(also)) if also == wanted => Some((wanted, Some(used))),

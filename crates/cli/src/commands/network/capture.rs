@@ -64,7 +64,8 @@ pub(crate) fn dump(dump: &Dump, output: &mut Output) -> Result<(), Failure> {
     };
     let broken = |error: PcapError| unreadable(&dump.file, &error);
     let mut capture = Pcap::open(input).map_err(broken)?;
-    let (mut datagrams, mut others) = (0u64, 0u64);
+    let mut datagrams = 0u64;
+    let mut others = 0u64;
     while let Some(frame) = capture.next_frame().map_err(broken)? {
         let udp = capture.udp(&frame);
         let Some(udp) = udp.filter(|u| u.source.1 == dump.port || u.target.1 == dump.port) else {
@@ -73,7 +74,8 @@ pub(crate) fn dump(dump: &Dump, output: &mut Output) -> Result<(), Failure> {
         };
         datagrams += 1;
         let words = dissector.describe(udp.payload);
-        let (seconds, micros) = (frame.at_ns / 1_000_000_000, frame.at_ns / 1000 % 1_000_000);
+        let seconds = frame.at_ns / 1_000_000_000;
+        let micros = frame.at_ns / 1000 % 1_000_000;
         let value = json!({
             "at_ns": frame.at_ns,
             "source": udp.source.0,

@@ -47,7 +47,8 @@ pub(crate) fn copy(session: &Session, output: &mut Output, name: &str) -> Result
     // Nobody else's word at the same time.
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let word = format!("{}-{}", now.as_nanos(), std::process::id());
-    let (name_of_value, value) = (checkpoints::ASKED.into(), TreeValue::Sz(word.clone()));
+    let name_of_value = checkpoints::ASKED.into();
+    let value = TreeValue::Sz(word.clone());
     let ops = vec![TreeOp::SetValue { key: key.clone(), name: name_of_value, value }];
     let transaction = Transaction { preconditions: Vec::new(), ops };
     let reply = session.ask(&Request::TreeApply { transaction })?;

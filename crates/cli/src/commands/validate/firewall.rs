@@ -50,7 +50,9 @@ fn chains(rules: &str) -> Vec<Chain<'_>> {
             inside = true;
         } else if line == "}" {
             inside = false;
-        } else if let Some(chain) = all.last_mut().filter(|_| inside) {
+        } else if let Some(chain) = all.last_mut()
+            && inside
+        {
             chain.lines.push(line);
         }
     }

@@ -48,13 +48,15 @@ pub(super) fn carriers(config: &Config) -> Vec<Finding> {
 /// `NetworkManager` takes all addresses from an interface that has had no carrier for some seconds, the node's own
 /// too, unless it is told to ignore that.
 fn network_manager(interface: &str, settings: &str) -> Finding {
-    let (mut ours, mut ignores) = (true, false);
+    let mut ours = true;
+    let mut ignores = false;
     for line in settings.lines().map(str::trim) {
         // Of a section for some devices: those that it names; a pattern may mean this one.
         if line.starts_with('[') {
             ours = true;
         } else if let Some((key, value)) = line.split_once('=') {
-            let (key, value) = (key.trim(), value.trim());
+            let key = key.trim();
+            let value = value.trim();
             let means = |value: &str| {
                 let mut words =
                     value.split([',', ';']).map(|w| w.trim_start_matches("interface-name:"));

@@ -57,10 +57,11 @@ pub(super) fn all(status: &ClusterStatus, rules: Option<&str>) -> Vec<Finding> {
     let lvm = own.iter().any(|(m, copy)| group_of(m, copy).is_some());
     for (program, package, needed) in [("drbdmeta", "drbd-utils", true), ("lvm", "lvm2", lvm)] {
         found.extend(needed.then(|| {
-            match has_tool(program) {
-                true => MIRRORS.good(format!("{program} is installed")),
-                false => MIRRORS
-                    .bad(format!("{program} is missing"), format!("install the package {package}")),
+            if has_tool(program) {
+                MIRRORS.good(format!("{program} is installed"))
+            } else {
+                MIRRORS
+                    .bad(format!("{program} is missing"), format!("install the package {package}"))
             }
         }));
     }
@@ -113,18 +114,19 @@ fn kernel(k: &Kernel) -> Vec<Finding> {
         ),
         Some(version) => MIRRORS.good(format!("the module drbd has version {version}")),
     }];
-    found.extend(k.panics_on_warning.then(|| {
-        MIRRORS.warning(
+    if k.panics_on_warning {
+        found.push(MIRRORS.warning(
             "kernel.panic_on_warn is set, and DRBD may print a warning when it loses its peer: then the \
              last node would stop too",
             "run 'sysctl -w kernel.panic_on_warn=0', and keep that in /etc/sysctl.d",
-        )
-    }));
+        ));
+    }
     found
 }
 
 fn state(m: &MirrorStatus) -> Finding {
-    let (what, advice) = (format!("disk '{}': {}", m.name, m.summary), "see 'wolfpack status'");
+    let what = format!("disk '{}': {}", m.name, m.summary);
+    let advice = "see 'wolfpack status'";
     match m.health {
         Health::InSync => MIRRORS.good(what),
         Health::New | Health::Syncing => MIRRORS.warning(what, advice),
@@ -162,7 +164,7 @@ fn look_at_room(m: &MirrorStatus, copy: &CopyStatus) -> Option<Room> {
     if path.try_exists().ok()? {
         return Some(Room::Made(None));
     }
-    let directory = path.parent().filter(|_| !path.starts_with("/dev"));
+    let directory = if path.starts_with("/dev") { None } else { path.parent() };
     let Some(directory) = directory else { return Some(Room::Lacks(copy.volume.clone())) };
     let place = directory.display().to_string();
     Some(match nix::sys::statvfs::statvfs(directory) {
@@ -172,7 +174,8 @@ fn look_at_room(m: &MirrorStatus, copy: &CopyStatus) -> Option<Room> {
 }
 
 fn room(m: &MirrorStatus, copy: &CopyStatus, seen: &Room) -> Finding {
-    let (name, volume) = (&m.name, &copy.volume);
+    let name = &m.name;
+    let volume = &copy.volume;
     match seen {
         Room::Made(Some(percent)) if *percent >= POOL_FULL => MIRRORS.warning(
             format!(
@@ -217,12 +220,13 @@ fn tunnel(m: &MirrorStatus, interface: &str) -> Option<Finding> {
         Ok(mut units) => units.pop().filter(Unit::is_active)?,
         Err(e) => return Some(MIRRORS.unknown(format!("{what}: {e}"))),
     };
-    Some(match unit.get("Before").contains("wolfpack-") {
-        true => MIRRORS.good(format!("{what}, which stops after the mirrors")),
-        false => MIRRORS.warning(
+    Some(if unit.get("Before").contains("wolfpack-") {
+        MIRRORS.good(format!("{what}, which stops after the mirrors"))
+    } else {
+        MIRRORS.warning(
             format!("{what}, which may stop before the group has moved at a shutdown"),
             "see 'journalctl -u wolfpack-mirror', which orders it within a minute",
-        ),
+        )
     })
 }
 
@@ -233,7 +237,8 @@ fn line(
     interface: Option<&str>,
     mbit: Option<u64>,
 ) -> Finding {
-    let (name, rate) = (&m.name, size(m.rate_bytes));
+    let name = &m.name;
+    let rate = size(m.rate_bytes);
     let Some(interface) = interface else {
         let what = format!(
             "disk '{name}' is copied from {}, which this node does not have",

@@ -28,7 +28,8 @@ const GUARD: &str = "systemd/system/wolfpack-guard.service.d";
 /// says of its own use of a timer.
 pub(super) fn all(root: &Path, configured: Option<&Watchdog>, systemd: &Unit) -> Vec<Finding> {
     let Some(configured) = configured else { return vec![unused(root)] };
-    let (device, timer) = (configured.device.display(), Timer::of(root, &configured.device));
+    let device = configured.device.display();
+    let timer = Timer::of(root, &configured.device);
     if !below(root, &configured.device).exists() {
         let what = format!("{device} is missing: the guard does not start with this [watchdog]");
         let advice = format!(

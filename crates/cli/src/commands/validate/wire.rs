@@ -29,7 +29,8 @@ pub(super) fn duplicates(config: &Config) -> Vec<Finding> {
         Some((network, Address::new(ip, prefix, &network.interface).ok()?))
     });
     let probed = mine.map(|(network, address)| {
-        let (name, ip) = (&network.name, address.ip());
+        let name = &network.name;
+        let ip = address.ip();
         match owner.probe(&address) {
             Ok(ProbeOutcome::Free) => NETWORKS.good(format!("{name}: no other machine uses {ip}")),
             Ok(ProbeOutcome::InUse { mac }) => NETWORKS.bad(

@@ -156,7 +156,7 @@ fn leave(
 fn empty_cluster(status: &ClusterStatus) -> Option<&str> {
     let nodes = status.nodes.iter().filter(|node| node.state != NodeState::Evicted).count();
     let empty = nodes == 1 && status.groups.is_empty() && status.resources.is_empty();
-    status.name.as_deref().filter(|_| empty && status.state == ServiceState::Member)
+    if empty && status.state == ServiceState::Member { status.name.as_deref() } else { None }
 }
 
 /// The token from standard input.

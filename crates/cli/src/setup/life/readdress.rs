@@ -179,9 +179,9 @@ impl Readdress {
             used.any(|(_, ip)| self.moved(*ip) != *ip)
         });
         let restarts = is_stale && lacking.is_none();
-        plan.extend(
-            restarts.then(|| format!("restart node {}; its groups move away first", next.name)),
-        );
+        if restarts {
+            plan.push(format!("restart node {}; its groups move away first", next.name));
+        }
         if let Some(status) = &status {
             check_free(status, &next)?;
             self.check_absent(status, &former)?;
@@ -310,12 +310,13 @@ impl Readdress {
                 given.map_or_else(String::new, |(_, prefix)| format!("/{prefix}"))
             );
             let name = &resource.name;
-            open.push(match roles.iter().any(|role| *role.group_name(s) == resource.group) {
-                true => format!("wolfpack role set {} --address {new} --yes", resource.group),
-                false => format!(
+            open.push(if roles.iter().any(|role| *role.group_name(s) == resource.group) {
+                format!("wolfpack role set {} --address {new} --yes", resource.group)
+            } else {
+                format!(
                     "wolfpack resource set {name} --set address={new} && \
                  wolfpack resource restart {name}"
-                ),
+                )
             });
         }
         Ok(open)

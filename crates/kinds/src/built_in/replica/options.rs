@@ -115,7 +115,8 @@ impl Options {
 
 /// As in `postgresql.conf`, a value may be in single quotes, which protect semicolons.
 fn settings(text: &str) -> Result<BTreeMap<String, String>, String> {
-    let (mut all, mut is_quoted) = (BTreeMap::new(), false);
+    let mut all = BTreeMap::new();
+    let mut is_quoted = false;
     let items: Vec<&str> = text
         .split(|c| {
             is_quoted ^= c == '\'';
@@ -127,7 +128,8 @@ fn settings(text: &str) -> Result<BTreeMap<String, String>, String> {
     }
     for item in items.into_iter().map(str::trim).filter(|item| !item.is_empty()) {
         let (name, value) = item.split_once('=').unwrap_or_default();
-        let (name, value) = (name.trim().to_ascii_lowercase(), value.trim());
+        let name = name.trim().to_ascii_lowercase();
+        let value = value.trim();
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "_.".contains(c);
         if name.is_empty() || !name.chars().all(is_plain) || value.contains(char::is_control) {
             return Err(format!(

@@ -23,7 +23,8 @@ impl Worker {
         fn said(done: Result<(), impl ToString>) -> Result<(), String> {
             done.map_err(|e| e.to_string())
         }
-        let (minor, me) = (self.minor(), self.copy().node);
+        let minor = self.minor();
+        let me = self.copy().node;
         let of_device =
             |act: &dyn Fn(&Status) -> Result<(), DrbdError>| said(status.map_or(Ok(()), act));
         let done = match step {
@@ -119,7 +120,9 @@ impl Worker {
         let report = &mut self.reports.now;
         (report.sector_bytes, report.write_cache) = (queue.sector_bytes(), queue.has_write_cache());
         let new = report.bytes == 0 && self.copy().origin != Origin::Adopted;
-        if let Some(why) = self.larger_sectors().filter(|_| new) {
+        if let Some(why) = self.larger_sectors()
+            && new
+        {
             return Err(format!("{why}: choose volumes with equal sectors"));
         }
         if new {
@@ -169,7 +172,8 @@ impl Worker {
     }
 
     fn why(&self, refusal: Refusal) -> String {
-        let (name, peer) = (&self.mirror.name, self.mirror.plan.copies[1 - self.own].node);
+        let name = &self.mirror.name;
+        let peer = self.mirror.plan.copies[1 - self.own].node;
         let what = match (refusal, &self.reports.now.trouble) {
             (Refusal::Outdated, _) => {
                 format!("is outdated, and needs the one on node '{}'", self.name_of(peer))

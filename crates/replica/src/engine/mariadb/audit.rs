@@ -60,11 +60,14 @@ impl Mariadb<'_> {
     }
 
     pub(super) fn checks(&self) -> Audit {
-        let (mut root, data) = (self.local(), self.site.properties.data.clone());
+        let mut root = self.local();
+        let data = self.site.properties.data.clone();
         root.args(["-e", FINDINGS]);
         let standby = || self.remote(self.site.links.to_self, "SELECT 1");
-        let ([first, second], writer) = ([standby(), standby()], self.local());
-        let (statement, password) = (self.login_statement(), self.site.password());
+        let [first, second] = [standby(), standby()];
+        let writer = self.local();
+        let statement = self.login_statement();
+        let password = self.site.password();
         Box::new(move || {
             let row = output_of_login(root)
                 .context(LoginFails("the cluster cannot log in again as root"))?;

@@ -33,7 +33,8 @@ const REMOVE_NOTES: &str = "rm -f backup-my.cnf xtrabackup_* mariadb_backup_*";
 
 impl Mariadb<'_> {
     fn has_backup_tool(&self) -> bool {
-        let (tool, path) = (self.site.tool(BACKUP), std::env::var_os("PATH").unwrap_or_default());
+        let tool = self.site.tool(BACKUP);
+        let path = std::env::var_os("PATH").unwrap_or_default();
         std::env::split_paths(&path).any(|directory| directory.join(&tool).exists())
     }
 
@@ -58,10 +59,12 @@ impl Mariadb<'_> {
     }
 
     pub(super) fn copy_files(&mut self, primary: &Peer) -> Result<()> {
-        let (site, data) = (self.site, &self.site.properties.data);
+        let site = self.site;
+        let data = &self.site.properties.data;
         let mut unpack = site.command(&site.tool("mbstream"));
         unpack.args(["-x", "-C"]).arg(data).stdin(Stdio::piped());
-        let (mut unpack, mut attendant) = (Tool::start(unpack)?, site.attendant("cloning"));
+        let mut unpack = Tool::start(unpack)?;
+        let mut attendant = site.attendant("cloning");
         let stream = site.links.call(primary)?;
         let input = unpack.input().context("mbstream has no input")?;
         let received = transfer::receive(&stream, input, |bytes| attendant(&|| size(bytes)));

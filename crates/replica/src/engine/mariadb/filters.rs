@@ -20,7 +20,8 @@ pub(super) const OF_REPLAY: [&str; 6] = [
 pub(super) fn find(state: &str, names: &[&str]) -> Option<String> {
     state.lines().find_map(|line| {
         let (name, value) = line.split_once(':')?;
-        let (name, value) = (name.trim().trim_start_matches('@').to_lowercase(), value.trim());
+        let name = name.trim().trim_start_matches('@').to_lowercase();
+        let value = value.trim();
         let is_set = !["", "NULL", "OFF", "STRICT"].contains(&value);
         (is_set && names.iter().any(|start| name.starts_with(start)))
             .then(|| format!("{name}={value}"))

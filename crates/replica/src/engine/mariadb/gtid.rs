@@ -28,9 +28,11 @@ fn can_apply(state: &str) -> bool {
 }
 
 pub(super) fn position(state: &str) -> Position {
-    let received = marks(state, "Gtid_IO_Pos").filter(|_| can_apply(state));
-    let applied = marks(state, "applied").chain(received);
-    let mut earlier: Vec<_> = applied.chain(marks(state, "logged")).collect();
+    let mut earlier: Vec<_> = marks(state, "applied").collect();
+    if can_apply(state) {
+        earlier.extend(marks(state, "Gtid_IO_Pos"));
+    }
+    earlier.extend(marks(state, "logged"));
     // Of two GTIDs with one number, the logged one stays last: that is a write on a standby.
     earlier.sort_by_key(|(_, number)| *number);
     let last = BTreeMap::from_iter(earlier.iter().map(|mark| (domain(&mark.0), mark.clone())));

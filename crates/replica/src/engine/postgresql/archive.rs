@@ -84,7 +84,8 @@ impl Postgresql<'_> {
     /// archive that hangs would also hold up a promotion.
     pub(super) fn restore_option(&self) -> Result<String> {
         self.close_archive()?;
-        let (own, mark) = (self.setting("restore_command")?, self.gap_mark());
+        let own = self.setting("restore_command")?;
+        let mark = self.gap_mark();
         let guard =
             format!("case %f in *.history) exit 1; esac; [ -e '{}' ] || exit 1; ", mark.display());
         Ok(format!("--restore_command={}{own}", if own.is_empty() { "" } else { &guard }))

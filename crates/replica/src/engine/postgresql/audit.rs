@@ -26,7 +26,8 @@ const FINDINGS: &str = "SELECT format('the server would not start again: line %s
 
 impl Postgresql<'_> {
     pub(super) fn checks(&self) -> Audit {
-        let (mut configuration, mut local) = (self.server(), self.local());
+        let mut configuration = self.server();
+        let mut local = self.local();
         configuration.args(["-C", "port", "--log_line_prefix="]);
         let shared = Vec::from_iter(self.wishes.options.settings.keys().cloned()).join(",");
         local.arg(format!(

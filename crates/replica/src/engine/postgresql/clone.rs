@@ -25,7 +25,8 @@ impl Postgresql<'_> {
     }
 
     pub(super) fn check_clone(&self, source: SocketAddr) -> Result<()> {
-        let (site, (major, needed)) = (self.site, self.layout(source)?);
+        let site = self.site;
+        let (major, needed) = self.layout(source)?;
         site.check_mounts()?;
         site.remember_log_directory()?;
         // Root makes no directory that a user of the database has named.
@@ -54,7 +55,8 @@ impl Postgresql<'_> {
     }
 
     pub(super) fn copy_files(&self, source: SocketAddr) -> Result<()> {
-        let (log, (_, tablespaces)) = (self.site.log_directory(), self.layout(source)?);
+        let log = self.site.log_directory();
+        let (_, tablespaces) = self.layout(source)?;
         self.site.vacate_annexes(&[tablespaces, log.iter().cloned().collect()].concat())?;
         let mut command = self.tool(
             "pg_basebackup",

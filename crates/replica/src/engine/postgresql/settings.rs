@@ -47,7 +47,8 @@ pub(super) struct Settings {
 
 impl Postgresql<'_> {
     fn text(&self, shared: &str) -> String {
-        let (properties, name) = (self.site.properties, name_of(self.site.setup.node));
+        let properties = self.site.properties;
+        let name = name_of(self.site.setup.node);
         let follows = self.source.map(|source| {
             format!(
                 "{} passfile=''{}'' application_name={name} options=--wal_sender_timeout=5s",
@@ -148,9 +149,10 @@ impl Postgresql<'_> {
         let mut names: Vec<String> =
             field(&row, "pending").split_whitespace().map(Into::into).collect();
         for &(name, stored, value) in &self.settings.raised {
-            let least = match self.recovers {
-                true => number(&self.control()?, &format!("{stored} setting")),
-                false => 0,
+            let least = if self.recovers {
+                number(&self.control()?, &format!("{stored} setting"))
+            } else {
+                0
             };
             if self.setting(name)?.parse::<u64>()?.max(least) != value {
                 names.push(name.into());
@@ -178,7 +180,8 @@ impl Postgresql<'_> {
                 named.map_or("one of the new settings", String::as_str)
             ));
         }
-        let (names, group) = (pending.join(", "), &self.site.setup.group);
+        let names = pending.join(", ");
+        let group = &self.site.setup.group;
         (!pending.is_empty()).then(|| {
             format!("a restart is pending for {names}: run 'wolfpack group restart {group}'")
         })

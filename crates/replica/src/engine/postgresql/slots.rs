@@ -36,9 +36,10 @@ impl Postgresql<'_> {
     }
 
     pub(super) fn slot_defaults(&self) -> &'static str {
-        match self.slots.are_synchronised && self.uses_slot() {
-            true => "sync_replication_slots = on\nhot_standby_feedback = on\n",
-            false => "",
+        if self.slots.are_synchronised && self.uses_slot() {
+            "sync_replication_slots = on\nhot_standby_feedback = on\n"
+        } else {
+            ""
         }
     }
 
@@ -67,9 +68,10 @@ impl Postgresql<'_> {
 
     /// The new primary has its own, and the copies of the failover slots need their names.
     fn drop_former_slots(&mut self) -> Result<()> {
-        let copied = match self.slots.are_synchronised && self.uses_slot() {
-            true => "failover AND NOT synced",
-            false => "false",
+        let copied = if self.slots.are_synchronised && self.uses_slot() {
+            "failover AND NOT synced"
+        } else {
+            "false"
         };
         let drop_them = format!(
             "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots \

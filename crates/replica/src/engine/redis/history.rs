@@ -30,7 +30,9 @@ fn name(info: &str, which: &str) -> String {
 fn mark(info: &str) -> Mark {
     let mut name = name(info, "master_replid");
     let is_uncounted = field(info, "role") == "master" && field(info, "repl_backlog_active") == "0";
-    name.extend(is_uncounted.then_some(UNCOUNTED));
+    if is_uncounted {
+        name.push(UNCOUNTED);
+    }
     (name, number(info, "master_repl_offset"))
 }
 
@@ -47,7 +49,9 @@ fn sequences(position: &Position) -> Vec<Mark> {
 
 /// What a server has after its start.
 fn loaded(info: &str, page: &Page) -> Position {
-    let (noted, own, has_keys) = (&page.note.position, mark(info), info.contains(":keys="));
+    let noted = &page.note.position;
+    let own = mark(info);
+    let has_keys = info.contains(":keys=");
     let appends = field(info, "aof_enabled") == "1";
     match page.log {
         Log::Bytes(bytes) if appends && bytes == number(info, "aof_current_size") => {
@@ -88,13 +92,15 @@ impl History {
             self.is_overwritten = self.known.is_some();
             return None;
         }
-        let (now, streams) = (mark(info), field(info, "master_link_status") == "up");
+        let now = mark(info);
+        let streams = field(info, "master_link_status") == "up";
         let (said, position) = self.known.get_or_insert_with(|| (now.clone(), loaded(info, page)));
         let was_overwritten = std::mem::take(&mut self.is_overwritten);
         if *said != now || streams {
             let mut all = sequences(&self.primary.take().unwrap_or_else(|| position.clone()));
             all.retain(|(name, _)| *name != now.0);
-            let (former, end) = (name(info, "master_replid2"), number(info, "second_repl_offset"));
+            let former = name(info, "master_replid2");
+            let end = number(info, "second_repl_offset");
             if let Some(known) = all.iter_mut().find(|(name, _)| *name == former) {
                 known.1 = known.1.max(end.saturating_sub(1));
             }

@@ -42,7 +42,8 @@ impl Settings {
                 Some(quoted) => quoted.split(['"', '\'']).next(),
                 None => rest.split([' ', '\t']).next(),
             };
-            let (name, value) = (name.to_ascii_lowercase(), value.unwrap_or_default());
+            let name = name.to_ascii_lowercase();
+            let value = value.unwrap_or_default();
             if name == "bind" {
                 self.0.push((name, rest.replace(['"', '\''], "")));
                 continue;

@@ -58,7 +58,8 @@ const HOLDER: &str = "Holder";
 pub(crate) type Ask<'a> = &'a mut dyn FnMut(&str, &str) -> Result<Option<TreeValue>, String>;
 
 fn held(resource: ResourceId, holder: Option<&str>) -> Precondition {
-    let (key, name) = (checkpoints::key(resource), HOLDER.into());
+    let key = checkpoints::key(resource);
+    let name = HOLDER.into();
     match holder {
         Some(holder) => {
             Precondition::ValueEquals { key, name, value: TreeValue::Sz(holder.into()) }
@@ -86,7 +87,8 @@ pub(crate) fn holders(
 /// Takes hold of the copies from whoever has held them. `holder` must never have been one before.
 #[must_use]
 pub(crate) fn hold(resource: ResourceId, former: Option<&str>, holder: &str) -> Transaction {
-    let (key, value) = (checkpoints::key(resource), TreeValue::Sz(holder.into()));
+    let key = checkpoints::key(resource);
+    let value = TreeValue::Sz(holder.into());
     Transaction {
         preconditions: vec![held(resource, former)],
         ops: vec![TreeOp::SetValue { key, name: HOLDER.into(), value }],
@@ -96,7 +98,8 @@ pub(crate) fn hold(resource: ResourceId, former: Option<&str>, holder: &str) -> 
 /// The files are in place, and the resource may run: from now on the holder's are the newest.
 #[must_use]
 pub(crate) fn run(resource: ResourceId, holder: &str) -> Transaction {
-    let (key, value) = (checkpoints::key(resource), TreeValue::Sz(holder.into()));
+    let key = checkpoints::key(resource);
+    let value = TreeValue::Sz(holder.into());
     Transaction {
         preconditions: vec![held(resource, Some(holder))],
         ops: vec![TreeOp::SetValue { key, name: RUN_BY.into(), value }],
@@ -147,7 +150,8 @@ pub(super) fn transactions(
     let key = key(id);
     let own = format!("{key}/{}", new.generation);
     let guard = || {
-        let (key, name) = (key.clone(), "Generation".into());
+        let key = key.clone();
+        let name = "Generation".into();
         let seen = match former {
             Some(generation) => {
                 Precondition::ValueEquals { key, name, value: TreeValue::Qword(generation) }

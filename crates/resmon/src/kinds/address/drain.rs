@@ -23,7 +23,8 @@ static DRAINS: Mutex<BTreeMap<IpAddr, (Instant, Drain)>> = Mutex::new(BTreeMap::
 
 /// Call this before the address is removed.
 pub(super) fn begin(ip: IpAddr, span: Duration, context: &Arc<Context>) -> Result<(), IpError> {
-    let (until, context) = (boottime() + span, Arc::clone(context));
+    let until = boottime() + span;
+    let context = Arc::clone(context);
     let mut drain = Drain::new(ip)?;
     if !renew(&mut drain, &context)? {
         return drain.end();

@@ -126,10 +126,17 @@ impl Subscription {
 
     /// Forgets the news so far, and looks the interface up anew.
     pub(super) fn restart(&self) -> Result<(), IpError> {
-        let (mut watcher, ip) = (lock(&self.watcher), self.address.ip());
+        let mut watcher = lock(&self.watcher);
+        let ip = self.address.ip();
         watcher.deliver()?;
-        let (interface, bell) = (self.address.interface().into(), Arc::clone(&self.bell));
-        watcher.mailboxes.insert(ip, Mailbox { interface, bell, news: News::default() });
+        watcher.mailboxes.insert(
+            ip,
+            Mailbox {
+                interface: self.address.interface().into(),
+                bell: Arc::clone(&self.bell),
+                news: News::default(),
+            },
+        );
         watcher.watch.watch(&self.address)?;
         watcher.deliver()
     }

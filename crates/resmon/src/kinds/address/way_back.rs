@@ -10,7 +10,8 @@ use wolfpack_supervision::action::{Action, Keep};
 const STRANGER: &str = "198.51.100.77";
 
 pub(super) fn trouble(address: &Address) -> Option<String> {
-    let (ip, interface) = (address.ip(), address.interface());
+    let ip = address.ip();
+    let interface = address.interface();
     let filter = |of: &str| std::fs::read(format!("/proc/sys/net/ipv4/conf/{of}/rp_filter")).ok();
     filter("all").max(filter(interface)).filter(|mode| mode == b"1\n" && ip.is_ipv4())?;
     let ask = Action::tool(

@@ -118,7 +118,8 @@ pub(super) fn round(
     former: &Failures,
     (spec, context): (&ResourceSpec, &Arc<Context>),
 ) -> (Failures, Option<String>) {
-    let (mut all, mut trouble) = (Failures::new(), None);
+    let mut all = Failures::new();
+    let mut trouble = None;
     thread::scope(|scope| {
         let start = |address| {
             (
@@ -183,7 +184,8 @@ pub(super) fn judge(
     servers: &[Server],
     failures: &Failures,
 ) -> (Vec<ServerStatus>, Servers) {
-    let (mut shown, mut used) = (Vec::new(), Servers::new());
+    let mut shown = Vec::new();
+    let mut used = Servers::new();
     for server in servers {
         let (state, why) =
             server.verdict.clone().unwrap_or_else(|| match failures.get(&server.address) {
@@ -191,10 +193,9 @@ pub(super) fn judge(
                 Some((count, why)) if *count >= p.failures => (ServerState::Down, why.clone()),
                 Some(_) => (ServerState::Up, String::new()),
             });
-        used.extend(
-            (state == ServerState::Up)
-                .then_some((server.address, if server.is_drained { 0 } else { server.weight })),
-        );
+        if state == ServerState::Up {
+            used.push((server.address, if server.is_drained { 0 } else { server.weight }));
+        }
         let state = if server.is_drained { ServerState::Drained } else { state };
         shown.push(ServerStatus {
             address: server.address.to_string(),
@@ -203,7 +204,9 @@ pub(super) fn judge(
             why,
         });
     }
-    if let Some(fallback) = p.fallback.filter(|_| used.iter().all(|(_, weight)| *weight == 0)) {
+    if let Some(fallback) = p.fallback
+        && used.iter().all(|(_, weight)| *weight == 0)
+    {
         used.retain(|(address, _)| *address != fallback);
         used.push((fallback, 1));
         shown.retain(|server| server.address != fallback.to_string());

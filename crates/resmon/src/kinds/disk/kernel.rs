@@ -222,7 +222,8 @@ impl PhysicalDisk {
     }
 
     fn resumer(&self) -> Arc<Resumer> {
-        let (context, end) = (Arc::clone(&self.context), Arc::clone(&self.end));
+        let context = Arc::clone(&self.context);
+        let end = Arc::clone(&self.end);
         let confirm = move || {
             let disk = lock(&end.disk).as_ref().map(Arc::clone);
             disk.is_none_or(|disk| disk.confirm()) && context.authority()
@@ -314,11 +315,9 @@ impl ResourceType for PhysicalDisk {
 
     fn offline(&mut self, authority: &dyn Authority) -> Result<(), Fault> {
         let Some(Online { gate, .. }) = self.online.take() else { return self.end.terminate() };
-        let go_on = || match authority.cancelled() {
-            true => Err(Fault("terminated".into())),
-            false => Ok(()),
-        };
-        let (policy, patience) = (self.properties.holders, self.properties.holders_timeout);
+        let go_on = || if authority.cancelled() { Err(Fault("terminated".into())) } else { Ok(()) };
+        let policy = self.properties.holders;
+        let patience = self.properties.holders_timeout;
         storage::unmount(&gate, policy, patience, &go_on)?;
         if let Some(group) = self.volumes(&gate).group() {
             group.deactivate(&go_on)?;

@@ -49,7 +49,8 @@ pub(super) fn open(
         }
         DiskRef::Direct(spec) => Source::Shared(Meant::new(spec.clone(), None, None)),
         DiskRef::Named { name, found: Some(found) } => {
-            let (spec, known) = (found.spec.clone(), Some(found.clone()));
+            let spec = found.spec.clone();
+            let known = Some(found.clone());
             Source::Shared(Meant::new(spec, known, Some(name.clone())))
         }
         DiskRef::Named { name, found: None } => {
@@ -199,8 +200,13 @@ fn take(
         OnlineMode::Start { probe: true } => Holder::Unknown,
         OnlineMode::Start { probe: false } | OnlineMode::Restore => Holder::Former,
     };
-    let (cluster, instance, times) = (setup.cluster, setup.instance, setup.config.times);
-    let claim = Claim { cluster, instance, exclusion: meant.exclusion(), holder, times };
+    let claim = Claim {
+        cluster: setup.cluster,
+        instance: setup.instance,
+        exclusion: meant.exclusion(),
+        holder,
+        times: setup.config.times,
+    };
     let may = Arc::clone(context);
     let authority = Arc::new(move || may.authority());
     let thawed = Arc::clone(context);

@@ -17,7 +17,8 @@ pub(super) struct Preparation {
 
 impl Preparation {
     pub(super) fn start(action: Action) -> Result<Self, Fault> {
-        let ((tell, outcome), wanted) = (channel(), Arc::new(()));
+        let (tell, outcome) = channel();
+        let wanted = Arc::new(());
         let asker = Arc::downgrade(&wanted);
         let go_on = move || asker.upgrade().map(drop).ok_or_else(|| "the unit stops".into());
         let run = move || {

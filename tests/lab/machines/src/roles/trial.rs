@@ -62,9 +62,10 @@ impl Trial {
             let script = format!("set -e\n{functions}\n{command}");
             cluster.lab.machine(node).run_for(&script, 3 * PATIENCE)?.ok()
         };
-        let options = match cluster.options.lab.containers {
-            true => format!("options | sed 's/--mirror [^ ]* --on [^ ]*/--disk lab{host}/'"),
-            false => "options".into(),
+        let options = if cluster.options.lab.containers {
+            format!("options | sed 's/--mirror [^ ]* --on [^ ]*/--disk lab{host}/'")
+        } else {
+            "options".into()
         };
         on("b", "everywhere")?;
         let role = name.trim_end_matches("-docker");

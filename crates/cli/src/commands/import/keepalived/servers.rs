@@ -55,7 +55,8 @@ fn check(
     fields: &mut Fields,
     report: &mut Report,
 ) -> Result<(), String> {
-    let (mut port, mut path) = (String::new(), None);
+    let mut port = String::new();
+    let mut path = None;
     for part in s.block.iter().flat_map(|part| {
         if part.keyword() == "url" { &part.block } else { std::slice::from_ref(part) }
     }) {
@@ -77,7 +78,8 @@ fn check(
 
 /// Its weight, and the properties of its check.
 fn real_server(s: &Statement, port: u16, report: &mut Report) -> Result<(f64, Fields), String> {
-    let (mut weight, mut fields) = (1.0, Fields::new());
+    let mut weight = 1.0;
+    let mut fields = Fields::new();
     for part in &s.block {
         let scheme = [("TCP_CHECK", "tcp"), ("HTTP_GET", "http"), ("SSL_GET", "https")]
             .into_iter()
@@ -119,7 +121,9 @@ fn properties(s: &Statement, port: u16, report: &mut Report) -> Result<Fields, S
     };
     let mut fields =
         Fields::from([("port", port.to_string()), ("mode", mode.into()), ("check", "none".into())]);
-    let (mut servers, mut checks, mut weighs) = (Vec::new(), None, true);
+    let mut servers = Vec::new();
+    let mut checks = None;
+    let mut weighs = true;
     for part in s.block.iter().filter(|part| !METHOD.contains(&part.keyword())) {
         match (part.keyword(), &*part.word(1).unwrap_or_default().to_ascii_lowercase()) {
             ("protocol", protocol) => drop(fields.insert("protocol", protocol.into())),
@@ -155,7 +159,9 @@ fn properties(s: &Statement, port: u16, report: &mut Report) -> Result<Fields, S
         .filter(|(_, weight)| *weight == 0.0)
         .map(|(address, _)| address.to_string())
         .collect();
-    fields.extend((!drained.is_empty()).then(|| ("drain", drained.join(","))));
+    if !drained.is_empty() {
+        fields.push(("drain", drained.join(",")));
+    }
     let one = |(address, weight): (SocketAddr, f64)| {
         if weighs && weight > 1.0 { format!("{address}={weight}") } else { address.to_string() }
     };
@@ -172,7 +178,8 @@ impl File<'_> {
     }
 
     fn balancer(&mut self, s: &Statement) -> Result<(), String> {
-        let (own, mut notes) = (place(s, 0)?, Report::default());
+        let own = place(s, 0)?;
+        let mut notes = Report::default();
         let (group, address) =
             self.addresses.get(&own.ip()).ok_or("no 'vrrp_instance' has its address")?.clone();
         let mut fields = properties(s, own.port(), &mut notes)?;

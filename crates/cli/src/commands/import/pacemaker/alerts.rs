@@ -19,7 +19,8 @@ impl<'a> Cib<'a> {
     }
 
     fn alert(&mut self, alert: Node<'a, 'a>, names: &mut Names) {
-        let (id, line) = (alert.attribute("id").unwrap_or("alert"), self.line(alert));
+        let id = alert.attribute("id").unwrap_or("alert");
+        let line = self.line(alert);
         let Some(path) = self.get(alert, "path") else {
             self.close(alert);
             return self.report.left_out(line, format!("alert '{id}' has no path"));

@@ -104,7 +104,8 @@ impl<'a> Cib<'a> {
         id: &'a str,
         element: Node<'a, 'a>,
     ) -> Result<(), String> {
-        let (line, mut meta) = (self.line(element), self.pairs(element, "meta_attributes"));
+        let line = self.line(element);
+        let mut meta = self.pairs(element, "meta_attributes");
         let mut parameters = self.pairs(element, "instance_attributes");
         // Old CIBs have these as parameters, and with underscores.
         let is_meta =
@@ -148,7 +149,7 @@ impl<'a> Cib<'a> {
         self.unit(id, child, &primitives, Inherited { parameters, meta });
         let place = self.places.get(id).copied().flatten();
         self.places.extend(child.attribute("id").map(|id| (id, place)));
-        let first = self.units[at].members.first().copied().filter(|_| promotable);
+        let first = if promotable { self.units[at].members.first().copied() } else { None };
         let primary = first.map(|member| self.promote(member, id, line));
         let most = own.get("clone-max").and_then(|most| most.trim().parse().ok());
         self.units[at].cloned = Some(Cloned { most, primary });
@@ -158,7 +159,8 @@ impl<'a> Cib<'a> {
     /// Returns the new member that promotes this one.
     fn promote(&mut self, member: usize, id: &str, line: usize) -> usize {
         self.members[member].fields.insert(PROMOTED, "true".into());
-        let (unit, at) = (self.units.len(), self.members.len());
+        let unit = self.units.len();
+        let at = self.members.len();
         let name = self.names.take(&format!("{id}-primary"), line, &mut self.report);
         let after = Waits::from([(self.members[member].unit, line)]);
         // Pacemaker's agents keep a primary where it is by its score.
@@ -211,9 +213,12 @@ impl<'a> Cib<'a> {
                     && score >= INFINITY
                     && self.is_clone(with) =>
             {
-                let (line, one, with) =
-                    (self.line(constraint), self.unit_of(one), self.unit_of(with));
-                self.units[one].after.extend((one != with).then_some((with, line)));
+                let line = self.line(constraint);
+                let one = self.unit_of(one);
+                let with = self.unit_of(with);
+                if one != with {
+                    self.units[one].after.push((with, line));
+                }
             }
             _ => self.skip(
                 constraint,
@@ -224,7 +229,8 @@ impl<'a> Cib<'a> {
 
     /// Says what becomes of an order between groups if one is a clone. False: it is left out.
     pub(super) fn orders_clone(&mut self, line: usize, before: usize, after: usize) -> bool {
-        let (first, then) = (&self.units[before], &self.units[after]);
+        let first = &self.units[before];
+        let then = &self.units[after];
         if then.cloned.is_some() && first.after.contains_key(&after) {
             self.report.left_out(
                 line,

@@ -135,7 +135,8 @@ impl<'a> Cib<'a> {
         let Some(sets) = self.sets(constraint) else { return };
         let places = match sets.as_slice() {
             [] => {
-                let (one, with) = (self.get(constraint, "rsc"), self.get(constraint, "with-rsc"));
+                let one = self.get(constraint, "rsc");
+                let with = self.get(constraint, "with-rsc");
                 let Some(one) = self.place(constraint, one) else { return };
                 let Some(with) = self.place(constraint, with) else { return };
                 let role = |name| constraint.attribute(name);
@@ -169,13 +170,16 @@ impl<'a> Cib<'a> {
 
     /// Two groups become one, which has the name of the one that comes first in the file.
     fn join(&mut self, constraint: Node<'a, 'a>, a: usize, b: usize) {
-        let (a, b) = (self.joined(a), self.joined(b));
-        let (into, from) = (a.min(b), a.max(b));
+        let a = self.joined(a);
+        let b = self.joined(b);
+        let into = a.min(b);
+        let from = a.max(b);
         if into == from {
             return;
         }
         let line = self.line(constraint);
-        let (name, other) = (self.units[into].name.clone(), self.units[from].name.clone());
+        let name = self.units[into].name.clone();
+        let other = self.units[from].name.clone();
         let what = format!("'{other}' is in group '{name}', since it must run on the same node");
         self.report.changed(line, what);
         let gone = std::mem::take(&mut self.units[from]);
@@ -351,13 +355,14 @@ impl<'a> Cib<'a> {
         let Some(sets) = self.sets(constraint) else { return };
         let line = self.line(constraint);
         if sets.is_empty() {
-            let (first, then) = (self.get(constraint, "first"), self.get(constraint, "then"));
+            let first = self.get(constraint, "first");
+            let then = self.get(constraint, "then");
             let Some(first) = self.place(constraint, first) else { return };
             let Some(then) = self.place(constraint, then) else { return };
             let action = constraint.attribute("first-action");
             let then = self.in_role(then, constraint.attribute("then-action").or(action));
-            let (promotes, first) =
-                (self.in_role(first, action) != first, self.in_role(first, action));
+            let promotes = self.in_role(first, action) != first;
+            let first = self.in_role(first, action);
             if promotes
                 && self.unit_of(first) == self.unit_of(then)
                 && self.outlasts_primary(constraint, then)
@@ -396,7 +401,8 @@ impl<'a> Cib<'a> {
 
     /// Within a group a dependency; else the one group waits for the other.
     fn follows(&mut self, line: usize, first: CibPlace, then: CibPlace) {
-        let (before, after) = (self.unit_of(first), self.unit_of(then));
+        let before = self.unit_of(first);
+        let after = self.unit_of(then);
         if before != after {
             if self.orders_clone(line, before, after) {
                 self.units[after].after.entry(before).or_insert(line);

@@ -84,7 +84,7 @@ impl<'a> Cib<'a> {
         };
         let found = Some(bound(id)).filter(|own| !own.is_empty()).or_else(|| group.map(bound))?;
         // Of several only DRBD's own configuration knows which has this number.
-        found.first().copied().filter(|_| found.len() == 1)
+        if found.len() == 1 { found.first().copied() } else { None }
     }
 
     /// Whether the resources on a clone use several of its volumes, or another than the first.
@@ -128,7 +128,8 @@ impl<'a> Cib<'a> {
             return None;
         }
         clone.user = Some(id.to_owned());
-        let (resource, clone) = (clone.resource, clone.ids[0]);
+        let resource = clone.resource;
+        let clone = clone.ids[0];
         let disk = if valid_name(resource) { resource.to_owned() } else { format!("drbd{at}") };
         let options = parameters.remove("options").unwrap_or_default();
         let known = ["device", "directory", "fstype"];

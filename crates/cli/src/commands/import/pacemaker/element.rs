@@ -99,9 +99,11 @@ impl<'a> Cib<'a> {
             if self.taken.closed.contains(&node.id()) {
                 continue;
             }
-            let (tag, line) = (node.tag_name().name(), self.line(node));
+            let tag = node.tag_name().name();
+            let line = self.line(node);
             for attribute in node.attributes() {
-                let (name, value) = (attribute.name(), attribute.value());
+                let name = attribute.name();
+                let value = attribute.value();
                 let known =
                     SILENT.contains(&name) || self.taken.attributes.contains(&(node.id(), name));
                 if !known {

@@ -14,7 +14,10 @@ const ATTRIBUTE: &str = "pingd";
 /// The ping resource that the element is, or that is the only one in it.
 fn ping_in<'a>(element: Node<'a, 'a>) -> Option<Node<'a, 'a>> {
     let mut all = element.descendants().filter(|n| n.has_tag_name("primitive"));
-    let only = all.next().filter(|_| all.next().is_none())?;
+    let only = all.next()?;
+    if all.next().is_some() {
+        return None;
+    }
     let is_ping = matches!(only.attribute("type"), Some("ping" | "pingd"));
     (is_ping && only.attribute("provider") == Some("pacemaker")).then_some(only)
 }
@@ -23,7 +26,8 @@ impl<'a> Cib<'a> {
     /// Converts the element if it is a ping resource or its clone; returns whether it was.
     pub(super) fn ping(&mut self, element: Node<'a, 'a>) -> bool {
         let Some(ping) = ping_in(element) else { return false };
-        let (line, id) = (self.line(ping), ping.attribute("id").unwrap_or_default());
+        let line = self.line(ping);
+        let id = ping.attribute("id").unwrap_or_default();
         let mut parameters = self.pairs(element, "instance_attributes");
         if ping != element {
             parameters.extend(self.pairs(ping, "instance_attributes"));

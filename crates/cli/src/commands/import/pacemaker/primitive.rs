@@ -83,7 +83,9 @@ impl<'a> Cib<'a> {
             self.report.left_out(line, format!("resource '{id}' has no class or no type"));
             return None;
         }
-        let (mut parameters, mut meta, mut times) = (Texts::new(), Texts::new(), Times::default());
+        let mut parameters = Texts::new();
+        let mut meta = Texts::new();
+        let mut times = Times::default();
         for &source in &sources {
             let add = |all: &mut Texts, more: Texts| {
                 for (name, value) in more {
@@ -183,9 +185,14 @@ impl<'a> Cib<'a> {
         parameters: &mut Texts,
     ) -> Option<BTreeMap<&'static str, String>> {
         let get = |name: &str| parameters.get(name).map(|value| value.trim().to_owned());
-        let (device, kind, point) = (get("device")?, get("fstype")?, get("directory")?);
+        let device = get("device")?;
+        let kind = get("fstype")?;
+        let point = get("directory")?;
         let fits = ["ext4", "xfs"].contains(&&*kind) && valid_name(id);
-        let (disk, partition) = disk_of(&device).filter(|_| fits)?;
+        let (disk, partition) = disk_of(&device)?;
+        if !fits {
+            return None;
+        }
         let mut fields = BTreeMap::from([
             ("type", physical_disk::NAME.into()),
             ("disk", id.to_owned()),

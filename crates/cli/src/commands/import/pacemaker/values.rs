@@ -52,7 +52,9 @@ pub(super) fn milliseconds(text: &str) -> Option<u64> {
 /// What stands behind the `P`.
 fn duration(text: &str) -> Option<u64> {
     let text = text.to_ascii_uppercase();
-    let (mut seconds, mut number, mut of_day) = (0_u64, String::new(), false);
+    let mut seconds = 0_u64;
+    let mut number = String::new();
+    let mut of_day = false;
     for c in text.chars() {
         if c.is_ascii_digit() {
             number.push(c);
