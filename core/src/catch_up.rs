@@ -39,7 +39,7 @@ const PIECE_ENTRIES: usize = 1000;
 /// A node that lacks no more than this is near enough to be let in.
 const NEAR: u64 = 256;
 /// An acknowledgement that takes longer does not come.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The copies under way.
 #[derive(Debug)]
@@ -158,7 +158,7 @@ impl Core {
     pub(crate) fn copy_tick(&mut self, now: Instant) {
         let gone = |s: &Sending, core: &Self| {
             let inc = core.membership.peers.get(&s.to.node).map(|p| p.inc);
-            inc != Some(s.to.inc) || now - s.since > PATIENCE || !core.log.reaches(s.at.1)
+            inc != Some(s.to.inc) || now - s.since > TIMEOUT || !core.log.reaches(s.at.1)
         };
         if self.copies.sending.as_ref().is_some_and(|s| gone(s, self)) {
             self.copies.sending = None;
@@ -182,7 +182,7 @@ impl Core {
             let peer = m.peers.get(&who.node);
             *who == me || peer.is_some_and(|p| p.inc == who.inc && p.reach == Reach::Up)
         };
-        m.patience.has_had_too_few()
+        m.back_offs.has_had_too_few()
             && m.installed.as_ref().is_some_and(|view| view.instances().find(heard) == Some(me))
     }
 
@@ -243,7 +243,7 @@ impl Core {
         }
         // An attempt of its own would end what comes here, again and again.
         if self.copies.receiving.as_ref().is_some_and(|r| r.from == from) {
-            self.membership.patience.back_off_until(now + self.config.times.vote_budget);
+            self.membership.back_offs.back_off_until(now + self.config.times.vote_budget);
         }
     }
 

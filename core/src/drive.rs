@@ -152,9 +152,9 @@ impl Core {
             return self.refuse(from, &message, why);
         }
         match message {
-            PeerMessage::Prepare { ballot, members, forces: _, patience, cause } => {
+            PeerMessage::Prepare { ballot, members, forces: _, doublings, cause } => {
                 self.events.because(cause);
-                self.on_prepare(now, from, ballot, members, patience);
+                self.on_prepare(now, from, ballot, members, doublings);
             }
             PeerMessage::Promise(promise) => self.on_promise(now, *promise),
             PeerMessage::Nack { counter, refused, .. } => {

@@ -298,4 +298,4 @@ impl CoreConfig {
 }
 
 /// How long a request may wait for the locker before it is answered with "regrouping".
-pub(crate) const REQUEST_PATIENCE: Duration = Duration::from_secs(10);
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

@@ -20,7 +20,7 @@ use rest::Rest;
 
 /// Who cannot hand its groups over within this leaves all the same, with everything ended. What still
 /// ends in order has its pending timeout on top.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A leave under way.
 #[derive(Debug)]
@@ -143,7 +143,7 @@ impl Core {
         if running != leave.running {
             (leave.running, leave.since) = (running, now);
         }
-        let late = now - leave.since > PATIENCE + slowest;
+        let late = now - leave.since > TIMEOUT + slowest;
         let again = now - leave.told > Duration::from_secs(1);
         if again {
             leave.told = now;
@@ -238,7 +238,7 @@ impl Core {
             let text = "this node leaves as soon as the others have a quorum without it".to_owned();
             self.event(Severity::Info, EventKind::ServiceStopping { me: self.config.me }, text);
         }
-        now - since < PATIENCE + Newcomers::wait(&self.config.times)
+        now - since < TIMEOUT + Newcomers::wait(&self.config.times)
     }
 
     /// How many resources still run, here or on `all` members, and how long the slowest of them may take to

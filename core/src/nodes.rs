@@ -368,7 +368,7 @@ pub(crate) mod tests {
         let ballot = Ballot::new(Force::default(), 9, from.node);
         let members = view.members.clone();
         let prepare =
-            PeerMessage::Prepare { ballot, members, forces: vec![], patience: 0, cause: None };
+            PeerMessage::Prepare { ballot, members, forces: vec![], doublings: 0, cause: None };
         core.refuse(from, &prepare, Illegal::EvictedNode);
         let nacks = std::iter::from_fn(|| core.poll_output()).filter(|output| {
             let nack = |m: &PeerMessage| matches!(m, PeerMessage::Nack { refused: true, .. });

@@ -24,7 +24,7 @@ use wolfpack_types::disks::DiskId;
 use wolfpack_types::register::Exclusion;
 use wolfpack_types::{Incarnation, NodeInc, Times};
 
-use crate::arbiter::{Arbiter, Claim, Event, Failure, Flow, Holder, Input, Output, PATIENCE};
+use crate::arbiter::{Arbiter, Claim, Event, Failure, Flow, Holder, Input, Output, TIMEOUT};
 use crate::device::{
     Capacity, Device, KERNEL_DEADLINE, Late, NEXUS_QUARANTINE, Naming, OpenError, open_known,
 };
@@ -731,7 +731,7 @@ impl DiskThread {
                     aborts += 1;
                 }
                 other if !self.bench.must_wait(&other) => return failed(words(&other)),
-                _ if begun.elapsed() > PATIENCE
+                _ if begun.elapsed() > TIMEOUT
                     || self.bench.waiting.is_abandoned.load(Ordering::Acquire) =>
                 {
                     return Err(Trouble::Failed(IoError::Silent));

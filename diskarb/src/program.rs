@@ -81,10 +81,10 @@ impl Session {
     }
 
     /// None: no answer in time.
-    fn ask(&mut self, request: &Value, patience: Duration) -> Result<Option<Answer>, String> {
-        let until = Instant::now() + patience;
+    fn ask(&mut self, request: &Value, timeout: Duration) -> Result<Option<Answer>, String> {
+        let until = Instant::now() + timeout;
         let mut stream = self.line.get_ref();
-        let sent = stream.set_write_timeout(Some(patience.max(Duration::from_millis(1))));
+        let sent = stream.set_write_timeout(Some(timeout.max(Duration::from_millis(1))));
         let sent = sent.and_then(|()| stream.write_all(format!("{request}\n").as_bytes()));
         sent.map_err(|e| format!("the program takes no request: {e}"))?;
         self.wait(until)

@@ -29,7 +29,7 @@ use crate::sense::{not_now, words};
 /// Deadline of one command: an administrator waits.
 const DEADLINE: Duration = Duration::from_secs(20);
 /// For so long a command is repeated that the array has no time for, with this pause.
-const PATIENCE: Duration = Duration::from_secs(35);
+const TIMEOUT: Duration = Duration::from_secs(35);
 const PAUSE: Duration = Duration::from_millis(100);
 /// Unit attentions that may come before the answer.
 const TRIES: u32 = 8;
@@ -656,7 +656,7 @@ fn last_block(spec: &DiskSpec, device: &mut Device) -> Result<(u64, Vec<u8>), St
 
 /// A command. It is repeated after unit attentions, which report earlier events, and after "not now".
 fn run(device: &mut Device, op: &DiskOp) -> DiskOutcome {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TIMEOUT;
     let mut attentions = 0;
     loop {
         match device.execute(op, DEADLINE) {

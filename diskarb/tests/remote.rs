@@ -27,7 +27,7 @@ use wolfpack_witness::server::{Server, Settings};
 
 const CLUSTER: ClusterId = ClusterId(Guid(0xabcd << 64));
 const REGISTER: ClusterId = ClusterId(sealed(CLUSTER.0));
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const WRAPPING: [u8; 32] = [3; 32];
 
 fn instance(n: u8) -> NodeInc {
@@ -68,7 +68,7 @@ impl Voter {
             exclusion: Exclusion::None,
             views_only: false,
             times: Times {
-                command_timeout: PATIENCE,
+                command_timeout: TIMEOUT,
                 // Who comes back waits for that.
                 register_lease: Duration::from_millis(100),
                 ..Times::of(Profile::Standard)
@@ -86,7 +86,7 @@ impl Voter {
             self.id += 1;
             self.thread.command(make(self.id));
             let event = loop {
-                match self.notices.recv_timeout(PATIENCE).unwrap() {
+                match self.notices.recv_timeout(TIMEOUT).unwrap() {
                     RegisterNotice::Event(event) => break event,
                     RegisterNotice::DiskLost { disk, .. } | RegisterNotice::DiskBack { disk } => {
                         assert!(!disk.contains("secret") && disk.len() < 60, "{disk}");
@@ -106,7 +106,7 @@ impl Voter {
     /// Tries to establish a view of `me` alone, until an attempt ends with these words. The first
     /// ones may fail because the witness is not reached yet, or is in doubt.
     fn take_over_until(&mut self, me: NodeInc, words: &str) {
-        let end = std::time::Instant::now() + PATIENCE;
+        let end = std::time::Instant::now() + TIMEOUT;
         let answer = |notice: RegisterNotice| match notice {
             RegisterNotice::Event(event) => Some(event),
             _ => None,
@@ -151,7 +151,7 @@ impl Voter {
     /// Waits for the first notice of which `take` makes something.
     fn hear<T>(&self, take: impl Fn(RegisterNotice) -> Option<T>) -> T {
         loop {
-            if let Some(taken) = take(self.notices.recv_timeout(PATIENCE).unwrap()) {
+            if let Some(taken) = take(self.notices.recv_timeout(TIMEOUT).unwrap()) {
                 return taken;
             }
         }

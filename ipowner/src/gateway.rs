@@ -12,7 +12,7 @@ use crate::route::{Route, Way};
 use crate::tickle::checksum;
 
 const ATTEMPTS: usize = 3;
-const PATIENCE: Duration = Duration::from_millis(400);
+const TIMEOUT: Duration = Duration::from_millis(400);
 /// The identifier and the sequence number, which the answer repeats.
 const MARK: [u8; 4] = *b"wolf";
 
@@ -45,7 +45,7 @@ fn echo(from: IpAddr, gateway: IpAddr, interface: u32) -> io::Result<bool> {
     };
     let mut socket = Socket::new(Domain::for_address(to), Type::RAW, Some(protocol))?;
     socket.bind(&SocketAddr::new(from, 0).into())?;
-    socket.set_read_timeout(Some(PATIENCE))?;
+    socket.set_read_timeout(Some(TIMEOUT))?;
     let mut request = [[types[0], 0, 0, 0], MARK].concat();
     // In IPv6 the kernel replaces it.
     let sum = checksum(&request);
@@ -55,7 +55,7 @@ fn echo(from: IpAddr, gateway: IpAddr, interface: u32) -> io::Result<bool> {
         // A firewall that drops the request makes this fail, and that is no answer either.
         let _ = socket.send_to(&request, &to.into());
         let began = Instant::now();
-        while began.elapsed() < PATIENCE && socket.read(&mut packet).is_ok() {
+        while began.elapsed() < TIMEOUT && socket.read(&mut packet).is_ok() {
             if packet[start] == types[1] && packet[start + 4..start + 8] == MARK {
                 return Ok(true);
             }

@@ -12,7 +12,7 @@ use crate::tickle::{open, segment};
 
 const SYN: u8 = 0x02;
 const ATTEMPTS: usize = 3;
-const PATIENCE: Duration = Duration::from_millis(400);
+const TIMEOUT: Duration = Duration::from_millis(400);
 
 /// What a port makes of a SYN.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -63,7 +63,7 @@ pub fn knock(to: SocketAddr) -> io::Result<Answer> {
     // What came before the filter.
     while socket.read(&mut packet).is_ok() {}
     socket.set_nonblocking(false)?;
-    socket.set_read_timeout(Some(PATIENCE))?;
+    socket.set_read_timeout(Some(TIMEOUT))?;
     let syn = segment(from, &Connection { port, client: to.ip(), client_port: to.port() }, SYN);
     for _ in 0..ATTEMPTS {
         socket.send_to(&syn, &SocketAddr::new(to.ip(), 0).into())?;

@@ -120,10 +120,10 @@ impl Links {
             .map_err(|e| send_error(interface, "announcing the node's address", e))
     }
 
-    /// Waits until a link changes, at most for `patience`, and returns whether one has. The caller then
+    /// Waits until a link changes, at most for `limit`, and returns whether one has. The caller then
     /// asks for what it wants to know, so lost messages and early returns do no harm.
-    pub fn wait(&mut self, patience: Duration) -> bool {
-        let timeout = PollTimeout::try_from(patience).unwrap_or(PollTimeout::MAX);
+    pub fn wait(&mut self, limit: Duration) -> bool {
+        let timeout = PollTimeout::try_from(limit).unwrap_or(PollTimeout::MAX);
         let ready = poll(&mut [PollFd::new(self.news.as_fd(), PollFlags::POLLIN)], timeout);
         for _ in 0..TAKE_MAX {
             if self.news.recv_from_full().is_err() {

@@ -38,7 +38,7 @@ const QUEUE: usize = 8192;
 /// Nothing that is measured takes so long.
 const LIFE_MAX: Duration = Duration::from_secs(3600);
 /// How long all peers may take to be heard.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn main() -> ExitCode {
     match run() {
@@ -228,7 +228,7 @@ impl Node {
 
     /// Waits until all peers are heard, and says so.
     fn ready(&mut self) -> Result<(), Failure> {
-        let end = StdInstant::now() + PATIENCE;
+        let end = StdInstant::now() + TIMEOUT;
         while self.peers.iter().any(|peer| self.notes.up.get(peer) != Some(&true)) {
             self.driver.core_alive();
             if StdInstant::now() > end {
@@ -304,7 +304,7 @@ fn run() -> Result<(), Failure> {
             while node.next(end)?.is_some() {}
             node.tell();
             // The others' time may end later: to them this node must not look dead.
-            let end = StdInstant::now() + PATIENCE;
+            let end = StdInstant::now() + TIMEOUT;
             while node.next(end)?.is_some() {}
             Ok(())
         }
@@ -345,7 +345,7 @@ fn flood(options: &Options, node: &mut Node) -> Result<(), Failure> {
     node.send_all(&end)?;
     let mut answers = 0;
     while answers < node.peers.len() {
-        let (from, bytes) = node.next(begin + span + PATIENCE)?.ok_or("no answer to the end")?;
+        let (from, bytes) = node.next(begin + span + TIMEOUT)?.ok_or("no answer to the end")?;
         if bytes.first() == Some(&END) {
             let got = u64::from_le_bytes(bytes[1..9].try_into()?);
             if got != sent {
@@ -380,7 +380,7 @@ fn ring(options: &Options, node: &mut Node) -> Result<(), Failure> {
         node.send_all(&bytes)?;
         let mut answers = 0;
         while answers < node.peers.len() {
-            let (_, bytes) = node.next(begin + PATIENCE)?.ok_or("no answer")?;
+            let (_, bytes) = node.next(begin + TIMEOUT)?.ok_or("no answer")?;
             answers += usize::from(bytes[0] == PONG && bytes[1..9] == n.to_le_bytes());
         }
         spans.push(begin.elapsed());

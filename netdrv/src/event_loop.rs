@@ -37,7 +37,7 @@ pub(crate) const LOOK_PERIOD: Duration = Duration::from_secs(1);
 /// How soon the core is offered again what it could not take.
 const OFFER_PERIOD: Duration = Duration::from_millis(2);
 /// How long the end of a request may take.
-const CLOSE_PATIENCE: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A daemon that was killed may hold its port while the kernel still clears up after it.
 const PORT_TRIES: u32 = 20;
 const PORT_PAUSE: Duration = Duration::from_millis(50);
@@ -176,7 +176,7 @@ impl Loop {
         self.started = boottime();
         self.serve();
         let closed = self.links.close(&mut self.port);
-        if let Err(error) = closed.and_then(|()| self.port.settle(CLOSE_PATIENCE)) {
+        if let Err(error) = closed.and_then(|()| self.port.settle(CLOSE_TIMEOUT)) {
             tracing::debug!(%error, "cannot end receiving");
         }
     }

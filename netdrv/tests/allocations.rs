@@ -15,7 +15,7 @@ use wolfpack_netdrv::{
 use wolfpack_types::heartbeat::{HeartbeatCommand, LeaseTerms};
 use wolfpack_types::{Incarnation, NetworkId, NodeId, NodeInc, Rules, Times, VoteTable};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// Heartbeats that come in while it is counted.
 const HEARTBEATS: u64 = 2000;
 
@@ -120,7 +120,7 @@ fn allocations_of(event_loop: EventLoop) -> u64 {
     let port = any.local_addr().unwrap().port();
     drop(any);
     let nodes = [1, 2, 3].map(|n| begin(n, event_loop, port));
-    let end = StdInstant::now() + PATIENCE;
+    let end = StdInstant::now() + TIMEOUT;
     // Until so many more datagrams have come in at each.
     let pass = |heartbeats: u64| {
         let before: Vec<_> = nodes.iter().map(|(driver, _)| driver.stats()).collect();

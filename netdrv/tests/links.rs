@@ -18,7 +18,7 @@ use wolfpack_types::heartbeat::{HeartbeatNotice, InterfaceChange, Reach};
 use wolfpack_types::peer::Class;
 use wolfpack_types::{Incarnation, NetworkId, NodeId, NodeInc, Rules, Times};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn ip(arguments: &str) -> Result<String, String> {
     let run = Command::new("ip")
@@ -83,7 +83,7 @@ impl Lab {
         for name in &lab.names {
             // The kernel tells of carriers late, and of two changes within a second as of one.
             for network in 0..2 {
-                let end = StdInstant::now() + PATIENCE;
+                let end = StdInstant::now() + TIMEOUT;
                 while !ip(&format!("-n {name} -o link show net{network}"))?.contains("state UP") {
                     if StdInstant::now() > end {
                         return Err(format!("net{network} of {name} has no carrier"));
@@ -183,7 +183,7 @@ struct Node {
 impl Node {
     /// Waits for an event. A change of reach that nobody waits for is a failure.
     fn until(&self, what: &str, wanted: impl Fn(&DriverEvent) -> bool) {
-        let end = StdInstant::now() + PATIENCE;
+        let end = StdInstant::now() + TIMEOUT;
         while StdInstant::now() < end {
             // This core lives, whether there are events or not.
             self.driver.core_alive();

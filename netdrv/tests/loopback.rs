@@ -17,7 +17,7 @@ use wolfpack_types::peer::Class;
 use wolfpack_types::{Incarnation, Instant, NetworkId, NodeId, NodeInc, Rules, Times, VoteTable};
 
 /// Far beyond anything that should happen: a test fails by it, never measures.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const NETS: [NetworkId; 2] = [NetworkId(0), NetworkId(1)];
 
 fn node(n: u8) -> NodeId {
@@ -96,7 +96,7 @@ impl Node {
 
     /// Waits for an event; all before it are passed over.
     fn until<T>(&self, what: &str, mut wanted: impl FnMut(&DriverEvent) -> Option<T>) -> T {
-        let end = StdInstant::now() + PATIENCE;
+        let end = StdInstant::now() + TIMEOUT;
         let mut seen = Vec::new();
         while StdInstant::now() < end {
             // This core lives, whether there are events or not.
@@ -146,7 +146,7 @@ impl Node {
 
     /// Sends as soon as there is a session.
     fn send(&self, to: u8, bytes: Vec<u8>) {
-        let end = StdInstant::now() + PATIENCE;
+        let end = StdInstant::now() + TIMEOUT;
         loop {
             match self.driver.send(node(to), Class::Control, bytes.clone()) {
                 Ok(()) => return,
@@ -251,7 +251,7 @@ fn another_key_is_refused_and_said(event_loop: EventLoop) {
 fn eavesdrop(loopback: &Loopback, n: u8) -> UdpSocket {
     let at = SocketAddr::new(loopback.address(NETS[0], n), loopback.port);
     let socket = UdpSocket::bind(at).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     socket
 }
 
@@ -401,7 +401,7 @@ fn a_slow_core_loses_no_message(event_loop: EventLoop) {
         one.send(2, pattern(n, n));
     }
     let mut next = 0;
-    let end = StdInstant::now() + PATIENCE;
+    let end = StdInstant::now() + TIMEOUT;
     while next < 500 {
         assert!(!events.is_full(), "the last place stays free");
         let event = events.recv_deadline(end).expect("all messages arrive");

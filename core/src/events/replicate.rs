@@ -35,7 +35,7 @@ const REMINDER: Duration = Duration::from_secs(60);
 /// Own events of former instances that are sent once more: the end of an instance was in a hurry.
 const AGAIN_MAX: usize = BATCH_EVENTS_MAX;
 /// An answer takes at most so long; then another member is asked.
-const FETCH_PATIENCE: Duration = Duration::from_secs(5);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Texts and names longer than this are no event of this program's.
 const TEXT_MAX: usize = 8192;
 
@@ -309,7 +309,7 @@ impl Replicator {
 
     fn ask(&mut self, now: Instant, whom: NodeInc, fetch: Fetch) {
         let after = fetch.after.clone();
-        let call = self.fetches.ask(whom, now + FETCH_PATIENCE, fetch);
+        let call = self.fetches.ask(whom, now + FETCH_TIMEOUT, fetch);
         let message = PeerMessage::EventFetch { call, after };
         self.out.push_back(ReplicationOutput::Send { to: whom.node, message });
     }

@@ -437,7 +437,7 @@ impl Core {
         let tables = [Some(&view.votes), prev, old];
         if tables.into_iter().flatten().any(|t| !t.exceeds_half(counted(), view.witness_in)) {
             let pause = self.config.times.vote_budget;
-            return self.membership.patience.back_off_until(now + pause);
+            return self.membership.back_offs.back_off_until(now + pause);
         }
         let margin = self.config.times.margin;
         self.membership.not_before =

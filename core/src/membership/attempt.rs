@@ -53,9 +53,9 @@ pub(crate) struct Attempt {
     /// The open witness, whether or not it takes part.
     pub(super) spec: Option<WitnessSpec>,
     pub(super) started: Instant,
-    /// The attempt's timeout. `patience` is the number of times that its base was doubled.
+    /// The attempt's timeout. `doublings` is the number of times that its base was doubled.
     pub(super) budget: Duration,
-    pub(super) patience: u32,
+    pub(super) doublings: u32,
     phase: Phase,
 }
 
@@ -126,9 +126,9 @@ impl Attempt {
         spec: Option<WitnessSpec>,
         started: Instant,
         budget: Duration,
-        patience: u32,
+        doublings: u32,
     ) -> Self {
-        Self { ballot, proposal, spec, started, budget, patience, phase: Phase::Ballot }
+        Self { ballot, proposal, spec, started, budget, doublings, phase: Phase::Ballot }
     }
 
     pub(crate) const fn ballot(&self) -> Ballot {

@@ -19,7 +19,7 @@ impl Core {
             let instance = NodeInc::new(node, p.inc);
             p.reach == Reach::Up
                 && !m.dead.contains_key(&instance)
-                && !m.patience.is_suspended(instance)
+                && !m.back_offs.is_suspended(instance)
                 && self.admissible(node)
                 && !self.is_far(node, p.standing.commit_seq)
         };
@@ -90,7 +90,7 @@ impl Core {
         let counted: Vec<NodeId> = set.iter().copied().filter(counts).collect();
         let enough = self.tables().iter().all(|t| t.exceeds_half(counted.iter().copied(), false));
         // A witness without a vote in the views known here may hold a later view that gives it one.
-        let last_hope = m.patience.needs_witness() && self.witness_spec().is_some();
+        let last_hope = m.back_offs.needs_witness() && self.witness_spec().is_some();
         last_hope || has_witness && (always || !enough)
     }
 
@@ -105,7 +105,7 @@ impl Core {
         m.overtaken.iter().any(|who| who.node == node && may_run(who))
             && self.witness_votes()
             && !self.events.witness.is_cut_off(self.config.me.node)
-            && !m.patience.lets_others_ask_witness()
+            && !m.back_offs.lets_others_ask_witness()
             && self.config.rules.holds(Rule::CopyAsksWitness)
     }
 
@@ -117,7 +117,7 @@ impl Core {
         let dropping = m.want.as_ref().is_some_and(|w| w.reason == Reason::DropWitness);
         let witness_in =
             |v: &View| v.witness_in && v.votes.witness > 0 && v.same_witness(self.witness_spec());
-        m.installed.as_ref().is_some_and(witness_in) && !dropping && !m.patience.spares_witness()
+        m.installed.as_ref().is_some_and(witness_in) && !dropping && !m.back_offs.spares_witness()
     }
 
     pub(crate) fn looks_like_learner(&self, node: NodeId) -> bool {

@@ -35,7 +35,7 @@ impl Core {
             }
         };
         let m = &mut self.membership;
-        m.patience.not_answered(now, &silent, m.installed.as_ref());
+        m.back_offs.not_answered(now, &silent, m.installed.as_ref());
         if self.witness_is_silent() {
             self.witness_fails();
             self.note_cut_off(now);
@@ -53,15 +53,15 @@ impl Core {
         let spec = self.witness_spec().cloned();
         let lineage = proposal.force.map_or_else(|| self.membership.own_lineage(), |f| f.force);
         let ballot = self.next_ballot(lineage, 0);
-        let patience = self.patience(&proposal.members, proposal.creating.is_some(), witness);
+        let doublings = self.doublings(&proposal.members, proposal.creating.is_some(), witness);
         let slow = if witness { self.slow_challenge_time(now) } else { Duration::ZERO };
-        let budget = self.budget(witness, patience) + slow;
+        let budget = self.budget(witness, doublings) + slow;
         let m = &mut self.membership;
         m.early_ballot = None;
         m.counter_seen = ballot.counter;
         m.want = None;
-        m.patience.begins();
-        m.attempt = Some(Attempt::new(ballot, proposal, spec, now, budget, patience));
+        m.back_offs.begins();
+        m.attempt = Some(Attempt::new(ballot, proposal, spec, now, budget, doublings));
         if m.record.max_ballot >= ballot {
             self.ballot_durable(now, ballot);
         }
@@ -93,7 +93,7 @@ impl Core {
         {
             return early;
         }
-        let counter = seen.max(m.queued.max_ballot.counter) + m.patience.lead() + advantage;
+        let counter = seen.max(m.queued.max_ballot.counter) + m.back_offs.lead() + advantage;
         let ballot = Ballot::new(lineage, counter, me);
         m.early_ballot = Some(ballot);
         m.queued.max_ballot = ballot;
@@ -123,7 +123,7 @@ impl Core {
         attempt.ask();
         let members = attempt.members().clone();
         let witness = attempt.proposal.witness;
-        let patience = u8::try_from(attempt.patience).unwrap_or(u8::MAX);
+        let doublings = u8::try_from(attempt.doublings).unwrap_or(u8::MAX);
         let yields_above = self.may_be_left_out(now).then(|| self.membership.accepted_ballot());
         self.stage(Stage::Cleanup1, ballot);
         let cause = self.events.causes.regroup_cause();
@@ -135,7 +135,7 @@ impl Core {
                     ballot,
                     members: members.clone(),
                     forces: forces.clone(),
-                    patience,
+                    doublings,
                     cause,
                 },
             );
@@ -175,7 +175,7 @@ impl Core {
             self.creation_given_up(now, creation.request, attempt.step(), why);
         }
         self.membership.last_failure = Some(why.to_string());
-        self.membership.patience.back_off_until(now + wait);
+        self.membership.back_offs.back_off_until(now + wait);
     }
 
     pub(crate) fn on_promise(&mut self, now: Instant, promise: Promise) {
@@ -314,10 +314,10 @@ impl Core {
             );
         }
         let pause = self.yield_budget();
-        let patience = &mut self.membership.patience;
-        patience.votes_were_missing();
+        let back_offs = &mut self.membership.back_offs;
+        back_offs.votes_were_missing();
         if all {
-            patience.too_few(now, pause);
+            back_offs.too_few(now, pause);
         }
         self.give_up(now, wait, &why);
     }

@@ -22,7 +22,7 @@ use crate::message_checks::FORCES_MAX;
 use crate::{Core, ExitReason, Output};
 
 /// Timeout of a forced quorum, counted from when it is due. The request then fails.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A requested forced quorum.
 #[derive(Debug)]
@@ -238,7 +238,7 @@ impl Core {
             self.reply_to_force(request, Reply::Done { seq: 0 });
             return false;
         }
-        if now > due + PATIENCE || back.is_some() {
+        if now > due + TIMEOUT || back.is_some() {
             self.membership.forced = None;
             let what = match back {
                 Some(node) => {
@@ -256,7 +256,7 @@ impl Core {
         }
         // A coordinator that keeps failing with long timeouts must not hold up the administrator.
         let m = &self.membership;
-        let free = m.patience.back_off().min(m.promised_at + self.yield_budget());
+        let free = m.back_offs.back_off().min(m.promised_at + self.yield_budget());
         // The lease of a view follows a moment after its installation.
         let is_formed = m.settled() && m.installed_at > due;
         let ready = now >= due && now >= free && m.pending.is_none() && !is_formed;

@@ -54,7 +54,7 @@ impl Core {
             }
             self.lengths.newest_voter = now;
             self.events.look_at_nodes();
-            self.membership.patience.somebody_came();
+            self.membership.back_offs.somebody_came();
             self.tell_contacts(from.node);
             self.tell_evictions(now);
         }

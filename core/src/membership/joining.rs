@@ -33,7 +33,7 @@ pub(crate) struct Exits {
 
 impl Exits {
     /// How long the node must be connected before it may join.
-    fn patience(&self) -> Duration {
+    fn probation(&self) -> Duration {
         if !self.pruned && self.marks.len() < LOST_OFTEN {
             return Duration::ZERO;
         }
@@ -43,8 +43,8 @@ impl Exits {
     }
 
     fn ripe(&self, now: Instant) -> bool {
-        let patience = self.patience();
-        patience.is_zero() || self.connected.is_some_and(|since| now - since >= patience)
+        let probation = self.probation();
+        probation.is_zero() || self.connected.is_some_and(|since| now - since >= probation)
     }
 }
 

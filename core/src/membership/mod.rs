@@ -16,7 +16,7 @@
 //!   `candidates` which nodes it includes. `pruning` is the graph search behind that.
 //! - `attempt` is the state of one attempt. `coordinator` drives it up to the pure decision in
 //!   `choose`, and `accepting` completes it. `creation`, `planned` and `force` are special cases.
-//! - `patience` remembers failures and computes back-offs and timeouts, and `reprieve` waits for
+//! - `back_offs` remembers failures and computes back-offs and timeouts, and `reprieve` waits for
 //!   members that are returning from a blip.
 //! - `voter` answers coordinators, and `witness` drives the register. `yielding` leaves it to a
 //!   node that can serve.
@@ -26,6 +26,7 @@
 
 mod accepting;
 pub(crate) mod attempt;
+mod back_offs;
 mod busier;
 mod candidates;
 pub(crate) mod choose;
@@ -35,7 +36,6 @@ mod force;
 mod heard;
 mod joining;
 pub(crate) mod pair;
-mod patience;
 pub(crate) mod planned;
 pub(crate) mod pruning;
 mod regroup;
@@ -58,10 +58,10 @@ use wolfpack_types::{
 };
 
 use attempt::Attempt;
+use back_offs::BackOffs;
 use force::Forced;
 use joining::Exits;
 use pair::Pair;
-use patience::Patience;
 use regroup::{NoQuorum, Want};
 use reprieve::Reprieve;
 use standing::DriverSettings;
@@ -111,7 +111,7 @@ pub(crate) struct Membership {
     /// The request ID and deadline of a creation whose attempt ended but which may still succeed.
     late_creation: Option<(u64, Instant)>,
     /// Past failures and their back-offs.
-    pub(crate) patience: Patience,
+    pub(crate) back_offs: BackOffs,
     pub(crate) reprieve: Reprieve,
     pub(crate) pair: Pair,
     /// When this leader asks a member that runs more to lead.
@@ -166,7 +166,7 @@ pub(crate) struct Pending {
     pub(crate) ballot: Ballot,
     pub(crate) members: Members,
     pub(crate) from: NodeId,
-    pub(crate) patience: u8,
+    pub(crate) doublings: u8,
     /// The number of the mask that must be in force before the promise.
     pub(crate) mask: u64,
     /// The times of the last acknowledgements, read once the mask was in force.
@@ -205,7 +205,7 @@ impl Membership {
             no_quorum: NoQuorum::default(),
             last_failure: None,
             late_creation: None,
-            patience: Patience::new(now),
+            back_offs: BackOffs::new(now),
             reprieve: Reprieve::default(),
             pair: Pair::default(),
             yields_at: None,

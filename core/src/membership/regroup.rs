@@ -25,7 +25,7 @@ use super::planned::TABLE_PERIOD;
 use crate::Core;
 
 /// Time for an evicted member to hand over its groups and leave by itself.
-const EVICT_PATIENCE: Duration = Duration::from_secs(25);
+const EVICT_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// The need for a new view: since when it has existed, and why.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -87,7 +87,7 @@ impl Core {
         }
         // A node that was merely late does not reset the back-off.
         if reach == Reach::Up && silence >= self.config.times.shortened().detect() {
-            self.membership.patience.somebody_came();
+            self.membership.back_offs.somebody_came();
             self.membership.pair.hears_again();
             self.note_return(now, node);
         }
@@ -111,7 +111,7 @@ impl Core {
 
     /// Checks whether a new view is needed, and starts an attempt if it is this node's turn.
     pub(crate) fn consider_regroup(&mut self, now: Instant) {
-        self.membership.patience.pass(now);
+        self.membership.back_offs.pass(now);
         self.watch_exits(now);
         self.watch_late_creation(now);
         if let Some(attempt) = &self.membership.attempt {
@@ -147,7 +147,7 @@ impl Core {
                 now
             }
         };
-        let due = self.due(now, since, &reason).max(self.membership.patience.over());
+        let due = self.due(now, since, &reason).max(self.membership.back_offs.over());
         self.membership.want = Some(Want { since, reason, due });
         if now >= due {
             self.regroup(now);
@@ -172,7 +172,7 @@ impl Core {
         }
         self.stage(Stage::Activate, self.membership.queued.promised);
         let set = self.pruned(now);
-        let first = self.rank(&set, reason) == 0 && now >= self.membership.patience.back_off();
+        let first = self.rank(&set, reason) == 0 && now >= self.membership.back_offs.back_off();
         if first && self.eligible(&set) {
             self.write_ballot_early(now, self.needs_witness(&set));
         }
@@ -245,7 +245,7 @@ impl Core {
         // Allow extra time for the orderly stop of resources that still run there.
         let slowest = || self.running_by(|by| by.node == node).1;
         let late = m.evicted.get(&node).is_some_and(|&since| {
-            now - since > EVICT_PATIENCE && now - since > EVICT_PATIENCE + slowest()
+            now - since > EVICT_TIMEOUT && now - since > EVICT_TIMEOUT + slowest()
         });
         let stays = |n: &NodeId| !m.evicted.contains_key(n);
         late && !self.may_know_more(node)
@@ -261,13 +261,13 @@ impl Core {
         let fresh = self.membership.is_fresh(self.config.me);
         let with_others = fresh && set.len() > 1;
         if !self.eligible(&set) && !with_others {
-            self.membership.patience.forgive();
+            self.membership.back_offs.forgive();
             self.note_lost_quorum(now, &set);
             return;
         }
         if set.len() == 1 && self.awaits_partner(now) {
             return match self.membership.installed {
-                Some(_) => self.membership.patience.back_off_until(now + self.config.times.tick()),
+                Some(_) => self.membership.back_offs.back_off_until(now + self.config.times.tick()),
                 None => self.note_lost_quorum(now, &set),
             };
         }
@@ -302,7 +302,7 @@ impl Core {
 
     /// Reports that quorum is lost and which nodes are missing, once for each set of missing nodes.
     fn note_lost_quorum(&mut self, now: Instant, set: &BTreeSet<NodeId>) {
-        self.membership.patience.back_off_until(now + self.config.times.vote_budget);
+        self.membership.back_offs.back_off_until(now + self.config.times.vote_budget);
         self.membership.no_quorum.noted = true;
         self.note_cut_off(now);
         let nodes = self.config.nodes.keys().copied();

@@ -40,7 +40,7 @@ impl Core {
                 });
                 if hosts {
                     due += times.lease * 2;
-                    due = due.max(m.patience.refused_until());
+                    due = due.max(m.back_offs.refused_until());
                 }
             }
             // The last coordinator that this node promised may have a large database to write.
@@ -65,7 +65,7 @@ impl Core {
             Ordering::Equal => self.rank(&set, reason),
             Ordering::Less => self.rank(&set, reason).max(1),
         };
-        if needs_witness && m.patience.lets_others_ask_witness() && set.len() > 1 {
+        if needs_witness && m.back_offs.lets_others_ask_witness() && set.len() > 1 {
             turn += u32::try_from(set.len()).unwrap_or(u32::MAX);
         }
         due += self.attempt_budget(needs_witness) * turn;

@@ -21,7 +21,7 @@ impl Core {
         from: NodeInc,
         ballot: Ballot,
         members: Members,
-        patience: u8,
+        doublings: u8,
     ) {
         let me = self.config.me;
         let m = &mut self.membership;
@@ -57,7 +57,7 @@ impl Core {
             return;
         }
         self.membership.pending =
-            Some(Pending { ballot, members, from: from.node, patience, mask: 0, last_ack: None });
+            Some(Pending { ballot, members, from: from.node, doublings, mask: 0, last_ack: None });
         let mask = self.set_mask();
         if let Some(p) = &mut self.membership.pending {
             p.mask = mask;
@@ -117,11 +117,11 @@ impl Core {
         for (node, at) in last_ack {
             Membership::merge(&mut m.carried_ack, node, at);
         }
-        m.patience.promised_to(pending.patience);
+        m.back_offs.promised_to(pending.doublings);
         if pending.from != self.config.me.node {
             // Give the coordinator time to finish: one budget, including a possible challenge.
             let until = now + self.time_to_finish();
-            self.membership.patience.back_off_until(until);
+            self.membership.back_offs.back_off_until(until);
             self.membership.want = None;
             if self.membership.attempt.as_ref().is_some_and(|a| a.ballot < ballot) {
                 self.give_up(now, Duration::ZERO, "another node's ballot came first");
@@ -300,7 +300,7 @@ impl Core {
         m.reprieve.settle();
         m.pair.installed(now, view.members.len() == 1);
         m.overtaken.retain(|&who| view.has(who));
-        m.patience.installed(now, former.as_ref(), &view);
+        m.back_offs.installed(now, former.as_ref(), &view);
         m.installed_at = now;
         m.want = None;
         m.requested = None;

@@ -19,11 +19,11 @@ use crate::membership::{RegroupRequest, witness_time};
 use crate::{Core, Output};
 
 /// A leader that cannot reach the witness for this long asks another member to lead.
-const WITNESS_PATIENCE: Duration = Duration::from_millis(1000);
+const WITNESS_TIMEOUT: Duration = Duration::from_millis(1000);
 /// Minimum time between two such requests, because the next leader may do no better.
 const RESIGN_PERIOD: Duration = Duration::from_secs(30);
 /// Time that a member has to take over after it was asked to lead.
-const TAKE_OVER_PATIENCE: Duration = Duration::from_secs(5);
+const TAKE_OVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time between challenges of a witness disk that a foreign initiator defends, if the view does not
 /// depend on the witness. Each challenge breaks that initiator's reservation.
 const STOLEN_REST: Duration = Duration::from_secs(10);
@@ -293,7 +293,7 @@ impl Core {
             .installed
             .as_ref()
             .is_none_or(|view| view.votes.exceeds_half(view.members.keys().copied(), false));
-        m.patience.witness_failed(spared);
+        m.back_offs.witness_failed(spared);
     }
 
     /// Whether a register command of the current attempt is still unanswered.
@@ -390,9 +390,9 @@ impl Core {
         match job {
             Job::Attempt => {
                 if matches!(why, RegisterFailure::Outbid { .. }) {
-                    self.membership.patience.was_outbid();
+                    self.membership.back_offs.was_outbid();
                 }
-                let again = self.membership.patience.has_witness_failed();
+                let again = self.membership.back_offs.has_witness_failed();
                 self.witness_fails();
                 let trouble = matches!(why, RegisterFailure::Io(_) | RegisterFailure::Corrupt(_));
                 if trouble && self.witness.attempt_failure.as_ref() != Some(&text) {
@@ -404,7 +404,7 @@ impl Core {
                     self.note_cut_off(now);
                 }
                 if again && trouble {
-                    self.membership.patience.witness_is_out_of_reach();
+                    self.membership.back_offs.witness_is_out_of_reach();
                 }
                 let wait = self.config.times.vote_budget
                     + self.random.jitter(self.config.times.vote_budget * 2);
@@ -454,7 +454,7 @@ impl Core {
         self.witness.stolen = false;
         // Without a new view, nothing else would give this node its turn back.
         if self.witness.failing_since.take().is_some() {
-            self.membership.patience.witness_is_back();
+            self.membership.back_offs.witness_is_back();
         }
         // Both kinds of failure were reported, so report the recovery from either.
         let said = [self.witness.failure.take(), self.witness.attempt_failure.take()];
@@ -653,7 +653,7 @@ impl Core {
     fn maybe_resign(&mut self, now: Instant) {
         let Some(since) = self.witness.failing_since else { return };
         // A foreign initiator locks out the other members too.
-        if now - since >= WITNESS_PATIENCE && !self.witness.stolen {
+        if now - since >= WITNESS_TIMEOUT && !self.witness.stolen {
             let cause = self.events.causes.witness_cause();
             self.resign(now, "cannot reach the witness", cause);
         }
@@ -663,7 +663,7 @@ impl Core {
     /// better. Returns whether a takeover can be expected.
     pub(crate) fn resign(&mut self, now: Instant, why: &str, cause: Option<EventId>) -> bool {
         match self.witness.resigned.filter(|&at| now - at < RESIGN_PERIOD) {
-            Some(at) => now - at < TAKE_OVER_PATIENCE,
+            Some(at) => now - at < TAKE_OVER_TIMEOUT,
             None => self.ask_another_to_lead(now, why, cause),
         }
     }

@@ -19,7 +19,7 @@ use wolfpack_types::{Instant, NodeInc, RequestId, Rule, Seq, View};
 
 use super::QUEUE_MAX;
 use crate::context::{Context, context};
-use crate::io::REQUEST_PATIENCE;
+use crate::io::REQUEST_TIMEOUT;
 use crate::{Core, Output};
 
 /// An administrator's request that waits for an update.
@@ -122,7 +122,7 @@ impl Asker {
 
     /// Gives up what nobody answers; returns the administrators' requests among it.
     fn give_up_late(&mut self, now: Instant) -> Vec<Waiter> {
-        let late = |_: &u64, o: &mut Outstanding| now - o.since > REQUEST_PATIENCE;
+        let late = |_: &u64, o: &mut Outstanding| now - o.since > REQUEST_TIMEOUT;
         self.outstanding.extract_if(.., late).filter_map(|(_, o)| o.api).collect()
     }
 }

@@ -145,7 +145,7 @@ impl Core {
             );
             self.send(node, PeerMessage::Differs { ballot: view.ballot, seq });
             if who != self.config.me {
-                self.membership.patience.suspend(who, now);
+                self.membership.back_offs.suspend(who, now);
                 self.membership.requested = Some(RegroupRequest::MemberGone);
             }
         }
@@ -203,7 +203,7 @@ impl Core {
                     limit.as_millis()
                 ),
             );
-            self.membership.patience.suspend(who, now);
+            self.membership.back_offs.suspend(who, now);
         }
         self.membership.requested = Some(RegroupRequest::MemberGone);
     }

@@ -231,7 +231,7 @@ fn message() -> impl Strategy<Value = PeerMessage> {
     let seq = || (0_u64..5).prop_map(Seq);
     prop_oneof![
         3 => (ballot(), members()).prop_map(|(ballot, members)| PeerMessage::Prepare {
-            ballot, members, forces: vec![], patience: 0, cause: None,
+            ballot, members, forces: vec![], doublings: 0, cause: None,
         }),
         3 => promise(),
         1 => (ballot(), any::<u64>(), any::<bool>()).prop_map(|(ballot, counter, refused)| {
@@ -326,7 +326,7 @@ fn a_refusal_has_a_reason_and_is_counted() {
         ballot,
         members: members.clone(),
         forces: vec![],
-        patience: 0,
+        doublings: 0,
         cause: None,
     };
     say(instance(2, 1), prepare(future, &members), Illegal::FutureBallot);

@@ -14,7 +14,7 @@ use crate::problem::{Kind, Problem};
 /// Bytes beyond the limit that are read and forgotten: a client that still sends does not hear why it is refused.
 const DRAINED_MAX: usize = 16 << 20;
 /// A body has to be there after this time.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Bytes of large bodies and answers that are in memory.
 #[derive(Debug)]
@@ -100,7 +100,7 @@ pub(crate) async fn body(request: Request<Incoming>, limit: usize) -> Result<Byt
         }
         if size > limit { Err(too_large()) } else { Ok(all.into()) }
     };
-    let read = tokio::time::timeout(PATIENCE, read).await;
+    let read = tokio::time::timeout(TIMEOUT, read).await;
     read.unwrap_or_else(|_| Err(malformed("the body did not arrive in time")))
 }
 

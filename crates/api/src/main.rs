@@ -74,7 +74,7 @@ use crate::server::Server;
 use crate::tls::{Basis, Certificates};
 
 /// The service answers a change within 10 s, or says that it cannot; only the proof of a disk takes longer.
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Threads for what waits: questions, passwords, and looks at operations. Each has its own limit, below this one.
@@ -123,7 +123,7 @@ fn main() -> ExitCode {
                 .without_time()
                 .with_target(false)
                 .init();
-            serve(&Service::new(args.socket, PATIENCE))
+            serve(&Service::new(args.socket, TIMEOUT))
         }
     };
     match done {

@@ -25,7 +25,7 @@ const PERIOD: Duration = Duration::from_millis(250);
 /// Looks at a time: however many operations there are, the service has others to answer.
 const LOOKS: usize = 4;
 /// What is not there after this time is not waited for any more.
-const PATIENCE: Duration = Duration::from_secs(3600);
+const TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// A change under way, or its end.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
@@ -125,7 +125,7 @@ impl Operations {
         let read = Bytes::parse(id)
             .and_then(|id| codec::decode::<(u64, Goal, String)>("operation", &id.0).ok());
         let recent = read.filter(|(began_ms, ..)| {
-            Duration::from_millis(began_ms.abs_diff(clock::now_us() / 1000)) < PATIENCE
+            Duration::from_millis(began_ms.abs_diff(clock::now_us() / 1000)) < TIMEOUT
         });
         let Some((began_ms, goal, by)) = recent else {
             let what = format!("there is no operation '{}'", id.escape_debug());
@@ -140,9 +140,9 @@ impl Operations {
 }
 
 /// Waits so long for the end of an operation; how it is then.
-pub(crate) async fn ended(mut operation: Followed, patience: Duration) -> Operation {
+pub(crate) async fn ended(mut operation: Followed, timeout: Duration) -> Operation {
     let end = operation.wait_for(|now| now.state != State::Running);
-    if let Ok(Ok(end)) = tokio::time::timeout(patience, end).await {
+    if let Ok(Ok(end)) = tokio::time::timeout(timeout, end).await {
         return end.clone();
     }
     operation.borrow().clone()
@@ -189,7 +189,7 @@ async fn follow(
             }
             Err(problem) => return end(&news, State::Failed, Some(problem)),
         };
-        if failure.is_some() || began.elapsed() >= PATIENCE {
+        if failure.is_some() || began.elapsed() >= TIMEOUT {
             let why = failure.filter(|why| !why.is_empty()).map(|why| format!(": {why}"));
             let what = format!("{state}{}", why.unwrap_or_default());
             let problem = Problem::new(Kind::Failed, what, "GET /v1/problems shows what to do");

@@ -19,7 +19,7 @@ const REFUSED: &str = "the user name or the password is wrong, or this user has 
 const ADVICE: &str = "members of the groups wolfpack-viewer, wolfpack-operator and wolfpack-admin of \
                                  this node can log in";
 /// A wrong password is answered late on purpose.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const REPLY_MAX: u64 = 4096;
 
 /// The token of a new session, if the password is right.
@@ -59,7 +59,7 @@ pub(crate) async fn in_turn<T: Send + 'static>(
 
 fn ask(socket: &Path, login: &Login) -> std::io::Result<LoginReply> {
     let stream = UnixStream::connect(socket)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     write_json_line(&stream, login)?;
     let mut reply = String::new();
     BufReader::new(stream.take(REPLY_MAX)).read_line(&mut reply)?;

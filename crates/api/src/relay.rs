@@ -51,9 +51,9 @@ impl Default for Relays {
 
 impl Relays {
     async fn turn(&self, user: &str, follows: bool) -> Result<Share, Problem> {
-        let (turns, patience) =
+        let (turns, timeout) =
             if follows { (&self.following, Duration::ZERO) } else { (&self.asking, TURN) };
-        let end = Instant::now() + patience;
+        let end = Instant::now() + timeout;
         loop {
             if let Some(turn) = turns.take(user, 1) {
                 return Ok(turn);

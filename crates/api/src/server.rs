@@ -254,7 +254,7 @@ impl Server {
             }
             Act::Operation => {
                 let operation = examined(self.operations.get(&self.service, &call.name(0))?).await;
-                Ok(sent(Answer::json(&ended(operation, patience(&call)?).await)?))
+                Ok(sent(Answer::json(&ended(operation, timeout(&call)?).await)?))
             }
             Act::Read(handler) => {
                 let key = format!("{} {uri}", caller.right);
@@ -376,7 +376,7 @@ impl Server {
         call: Call,
         handler: fn(&Context, &Call) -> Answered,
     ) -> Result<Response<Body>, Problem> {
-        let patience = patience(&call)?;
+        let timeout = timeout(&call)?;
         let caller = &visitor.caller;
         let context = self.context(visitor);
         let asked = self.ask(&caller.user)?;
@@ -384,7 +384,7 @@ impl Server {
         drop(asked);
         let Some(goal) = answer.goal else { return Ok(sent(answer)) };
         let operation = self.operations.begin(self.service.clone(), goal, &caller.user);
-        let operation = ended(operation, patience).await;
+        let operation = ended(operation, timeout).await;
         if let Some(problem) = operation.problem {
             return Err(problem);
         }
@@ -396,7 +396,7 @@ impl Server {
 }
 
 /// How long a client wants to wait for the end of a change.
-fn patience(call: &Call) -> Result<Duration, Problem> {
+fn timeout(call: &Call) -> Result<Duration, Problem> {
     Ok(Duration::from_secs(call.number("wait", WAIT_MAX)?.unwrap_or_default().into()))
 }
 

@@ -13,14 +13,14 @@ use tokio::time::{Sleep, sleep};
 #[derive(Debug)]
 pub(crate) struct Impatient {
     stream: TcpStream,
-    patience: Duration,
+    timeout: Duration,
     /// While nothing can be written.
     stalled: Option<Pin<Box<Sleep>>>,
 }
 
 impl Impatient {
-    pub(crate) const fn new(stream: TcpStream, patience: Duration) -> Self {
-        Self { stream, patience, stalled: None }
+    pub(crate) const fn new(stream: TcpStream, timeout: Duration) -> Self {
+        Self { stream, timeout, stalled: None }
     }
 
     fn judged<T>(
@@ -32,8 +32,8 @@ impl Impatient {
             self.stalled = None;
             return written;
         }
-        let patience = self.patience;
-        let stalled = self.stalled.get_or_insert_with(|| Box::pin(sleep(patience)));
+        let timeout = self.timeout;
+        let stalled = self.stalled.get_or_insert_with(|| Box::pin(sleep(timeout)));
         ready!(stalled.as_mut().poll(context));
         Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }

@@ -16,7 +16,7 @@ use crate::session::Session;
 /// Tells the program that a shell asks.
 const VARIABLE: &str = "WOLFPACK_COMPLETE";
 /// Nobody waits longer for a key.
-const PATIENCE_S: u64 = 1;
+const TIMEOUT_S: u64 = 1;
 
 /// What has names.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -47,7 +47,7 @@ impl Kind {
 
     /// All names, as the service of this node knows them.
     fn names(self) -> Vec<String> {
-        let session = Session::of_environment(PATIENCE_S);
+        let session = Session::of_environment(TIMEOUT_S);
         let request = match self {
             Self::Subject => {
                 return [Self::Group, Self::Node, Self::Resource].map(Self::names).concat();

@@ -23,7 +23,7 @@ use wolfpack_types::secrets::Secret;
 use crate::exit::{Exit, Failure};
 
 /// A connection, and a login by a password, which may be checked slowly on purpose.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// For one node, while there are others to try.
 const QUICK: Duration = Duration::from_secs(3);
@@ -46,11 +46,7 @@ pub(crate) struct Known {
 
 impl Known {
     /// Connects to the first node that answers. Each must show the certificate of the login.
-    pub(crate) fn reach(
-        &self,
-        first: First,
-        patience: Duration,
-    ) -> Result<UnixStream, ClientError> {
+    pub(crate) fn reach(&self, first: First, timeout: Duration) -> Result<UnixStream, ClientError> {
         /// The one that has answered last: a command makes many connections.
         static LAST: AtomicUsize = AtomicUsize::new(0);
         let urls: Vec<&String> = [&self.url].into_iter().chain(&self.others).collect();
@@ -59,7 +55,7 @@ impl Known {
         for (index, url) in
             urls.iter().enumerate().cycle().skip(LAST.load(Ordering::Relaxed)).take(turns)
         {
-            match dial(&to(url), patience.min(QUICK)) {
+            match dial(&to(url), timeout.min(QUICK)) {
                 Err(ClientError::Unreachable { .. }) => {}
                 answered => {
                     if LAST.swap(index, Ordering::Relaxed) != index && index > 0 {
@@ -69,7 +65,7 @@ impl Known {
                 }
             }
         }
-        Ok(dial(&to(&self.url), patience)?.0)
+        Ok(dial(&to(&self.url), timeout)?.0)
     }
 
     fn opening(self, first: First) -> Opening {
@@ -133,7 +129,7 @@ pub(crate) struct Far {
     name: String,
     known: Result<Known, Failure>,
     /// Until there is a connection.
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl Far {
@@ -146,12 +142,12 @@ impl Far {
                 Failure::new(Exit::Unknown, what, advice)
             })
         });
-        Self { name: name.to_owned(), known, patience: PATIENCE }
+        Self { name: name.to_owned(), known, timeout: TIMEOUT }
     }
 
     /// One that is not saved yet.
     pub(crate) const fn to(known: Known) -> Self {
-        Self { name: String::new(), known: Ok(known), patience: PATIENCE }
+        Self { name: String::new(), known: Ok(known), timeout: TIMEOUT }
     }
 
     /// The one of the last login.
@@ -159,14 +155,14 @@ impl Far {
         match Book::open() {
             Ok(book) => book.last.as_deref().map(Self::named),
             Err(failure) => {
-                Some(Self { name: String::new(), known: Err(failure), patience: PATIENCE })
+                Some(Self { name: String::new(), known: Err(failure), timeout: TIMEOUT })
             }
         }
     }
 
     /// The same, for whom it has to answer within this time.
-    pub(crate) fn within(self, patience: Duration) -> Self {
-        Self { patience, ..self }
+    pub(crate) fn within(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
     }
 
     /// Whether it is reached by this host, as the login has it.
@@ -195,7 +191,7 @@ impl Door for Far {
             };
             ClientError::Refused(ErrorReply::new(kind, failure.what, failure.advice))
         })?;
-        known.reach(First::Nothing, self.patience)
+        known.reach(First::Nothing, self.timeout)
     }
 }
 
@@ -208,7 +204,7 @@ pub(crate) type Greeting = (String, bool, Option<LoggedIn>);
 /// Nobody answers there, it is another cluster, or it does not let this user in.
 pub(crate) fn dial(
     opening: &Opening,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<(UnixStream, Greeting), ClientError> {
     let program = crate::commands::api::program(None);
     let failed = |e: io::Error| ClientError::Unreachable {
@@ -225,7 +221,7 @@ pub(crate) fn dial(
     // Who watches a cluster for days makes many of them.
     std::thread::spawn(move || child.wait());
     let greet = || -> io::Result<Opened> {
-        ours.set_read_timeout(Some(patience))?;
+        ours.set_read_timeout(Some(timeout))?;
         write_json_line(&ours, opening)?;
         let mut reply = String::new();
         BufReader::new(&ours).read_line(&mut reply)?;

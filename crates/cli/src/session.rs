@@ -127,7 +127,7 @@ impl Session {
     }
 
     /// The same, for a question whose answer may take so long, or longer.
-    pub(crate) fn patient(&self, at_least: Duration) -> Self {
+    pub(crate) fn waiting_at_least(&self, at_least: Duration) -> Self {
         Self { timeout: self.timeout.max(at_least.as_secs()), ..self.clone() }
     }
 

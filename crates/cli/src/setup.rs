@@ -40,7 +40,7 @@ Without a witness, one of two nodes fails over only as '--on-loss' says; see 'wo
 pub(crate) const START_OVER: &str = "wolfpack node leave --force --yes";
 
 /// For the witness to be prepared, the first view, and a slow machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// What may be given; the rest is chosen.
 #[derive(ClapArgs, Clone, Debug, Default)]
@@ -171,8 +171,8 @@ fn start(
     units::wait_service(session)?;
     output.progress("creating the cluster");
     let request = Request::ClusterCreate { name: name.to_owned(), overwrite };
-    session.patient(PATIENCE).ask(&request)?;
-    units::wait_member(session, output, PATIENCE)
+    session.waiting_at_least(TIMEOUT).ask(&request)?;
+    units::wait_member(session, output, TIMEOUT)
 }
 
 fn ask_create(
@@ -182,7 +182,7 @@ fn ask_create(
     overwrite: bool,
 ) -> Result<(), Failure> {
     let request = Request::ClusterCreate { name: name.to_owned(), overwrite };
-    let reply = session.patient(Duration::from_secs(60)).ask(&request)?;
+    let reply = session.waiting_at_least(Duration::from_secs(60)).ask(&request)?;
     output.reply(&reply, || format!("cluster '{name}' is created"))
 }
 

@@ -41,7 +41,7 @@ impl Lines {
     /// Waits until there is something to read; whether there is. A poll, because the kernel also wakes a
     /// blocked read when the other side has read what was written.
     fn readable(&self, deadline: Option<Instant>) -> io::Result<bool> {
-        let patience = match deadline {
+        let timeout = match deadline {
             Some(deadline) => {
                 let left = deadline.saturating_duration_since(Instant::now());
                 let ms = left.as_micros().div_ceil(1000);
@@ -51,7 +51,7 @@ impl Lines {
             None => PollTimeout::NONE,
         };
         let mut fds = [PollFd::new(self.stream.as_fd(), PollFlags::POLLIN)];
-        match poll(&mut fds, patience) {
+        match poll(&mut fds, timeout) {
             Ok(ready) => Ok(ready > 0),
             Err(Errno::EINTR) => Ok(false),
             Err(e) => Err(e.into()),

@@ -15,7 +15,7 @@ use wolfpack_types::secrets::Secret;
 use crate::{Client, ClientError, Events};
 
 /// The service answers a change within 10 s, or says that it cannot make it.
-const PATIENCE: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Another way to a service than its socket.
 pub trait Door: Debug + Send + Sync {
@@ -45,7 +45,7 @@ impl Service {
     /// For a program of the node that has this run directory.
     #[must_use]
     pub fn of_node(run_dir: &Path) -> Self {
-        Self::new(run_dir.join("api.sock"), PATIENCE)
+        Self::new(run_dir.join("api.sock"), TIMEOUT)
     }
 
     /// A service that is reached by another way; `name` stands for it in messages.

@@ -12,7 +12,7 @@ use wolfpack_types::event::{Event, EventId, EventKind, EventQuery, Severity, Sta
 
 use crate::{Client, ClientError};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Serves one connection with `act` and returns the socket's place.
 fn served(
@@ -46,7 +46,7 @@ fn event(number: u64) -> StampedEvent {
 #[test]
 fn nobody_listens() {
     let dir = tempfile::tempdir().unwrap();
-    let err = Client::connect(&dir.path().join("none"), PATIENCE).unwrap_err();
+    let err = Client::connect(&dir.path().join("none"), TIMEOUT).unwrap_err();
     assert!(matches!(err, ClientError::NotRunning { .. }));
     assert!(err.to_string().contains("wolfpackd is not running on this node"), "{err}");
     assert!(err.advice().contains("systemctl start wolfpackd"));
@@ -54,7 +54,7 @@ fn nobody_listens() {
     // A socket that a dead service left behind.
     let left = dir.path().join("left");
     drop(UnixListener::bind(&left).unwrap());
-    let err = Client::connect(&left, PATIENCE).unwrap_err();
+    let err = Client::connect(&left, TIMEOUT).unwrap_err();
     assert!(matches!(err, ClientError::NotRunning { .. }), "{err:?}");
 }
 
@@ -67,7 +67,7 @@ fn asks_and_is_answered_in_pieces() {
             stream.write_all(&[*byte]).unwrap();
         }
     });
-    let mut client = Client::connect(&path, PATIENCE).unwrap();
+    let mut client = Client::connect(&path, TIMEOUT).unwrap();
     let reply = client.request(&Request::GroupOnline { group: "web".into() }).unwrap();
     assert_eq!(reply, Reply::Done { seq: 7 });
     server.join().unwrap();
@@ -82,7 +82,7 @@ fn a_refusal_is_an_error_with_advice() {
             &Reply::Error(ErrorReply::new(ErrorKind::NoQuorum, "no quorum", "start node b")),
         );
     });
-    let mut client = Client::connect(&path, PATIENCE).unwrap();
+    let mut client = Client::connect(&path, TIMEOUT).unwrap();
     let err = client.request(&Request::ClusterStatus).unwrap_err();
     assert_eq!(err.to_string(), "no quorum");
     assert_eq!(err.advice(), "start node b");
@@ -101,7 +101,7 @@ fn events_end_or_break_off() {
         say(&stream, &Reply::Event(Box::new(event(5))));
         say(&stream, &Reply::End);
     });
-    let client = Client::connect(&path, PATIENCE).unwrap();
+    let client = Client::connect(&path, TIMEOUT).unwrap();
     let mut events = client.events(3, false).unwrap();
     let got: Result<Vec<_>, _> = events.by_ref().collect();
     assert_eq!(got.unwrap(), [event(4), event(5)]);
@@ -112,7 +112,7 @@ fn events_end_or_break_off() {
         read_request(&stream);
         say(&stream, &Reply::Event(Box::new(event(1))));
     });
-    let client = Client::connect(&path, PATIENCE).unwrap();
+    let client = Client::connect(&path, TIMEOUT).unwrap();
     let got: Vec<_> = client.events(0, true).unwrap().collect();
     assert_eq!(got.len(), 2);
     assert!(matches!(got[1], Err(ClientError::Closed { .. })), "{:?}", got[1]);
@@ -164,7 +164,7 @@ fn answered_with(bytes: &[u8]) -> ClientError {
 }
 
 fn ask(path: &Path) -> ClientError {
-    Client::connect(path, PATIENCE).unwrap().request(&Request::NodeStatus).unwrap_err()
+    Client::connect(path, TIMEOUT).unwrap().request(&Request::NodeStatus).unwrap_err()
 }
 
 #[test]
@@ -177,7 +177,7 @@ fn a_service_of_an_earlier_release_is_named_as_such() {
         say(&stream, &Reply::Error(refusal));
     });
     let verify = Request::MirrorVerify { disk: "data".into() };
-    let err = Client::connect(&path, PATIENCE).unwrap().request(&verify).unwrap_err();
+    let err = Client::connect(&path, TIMEOUT).unwrap().request(&verify).unwrap_err();
     assert!(err.to_string().ends_with("earlier release, which has no 'mirror-verify'"), "{err}");
     assert!(err.advice().contains("restart wolfpack-guard"));
     server.join().unwrap();

@@ -25,7 +25,7 @@ use super::priority;
 const LOOK: Duration = Duration::from_millis(20);
 
 /// How long a closed gate that is out of sight is waited for.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The closing of all gates. One for each ending.
 #[derive(Debug, Default)]
@@ -151,7 +151,7 @@ fn look(gate: &Gate, acts: &mut Acts, childless: bool) -> Option<String> {
             let spent = do_it(&name, What::TakeAway, acts, act)?;
             // It is closed, for ever. When it is out of sight too nobody needs to wait for what the
             // file system still does about its end.
-            let patient = spent >= PATIENCE && !storage::is_mounted(gate);
+            let patient = spent >= TIMEOUT && !storage::is_mounted(gate);
             (!patient).then(|| format!("gate {name}: closed, but not removed yet"))
         }
         Ok(State::Open(_) | State::Held) => {

@@ -21,7 +21,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 const CALLERS_MAX: usize = 8;
 
 /// How long an answer may wait for room in the socket of a service that has just asked.
-const PATIENCE: Duration = Duration::from_millis(100);
+const TIMEOUT: Duration = Duration::from_millis(100);
 
 pub(super) type ServiceChannel = Channel<GuardEvent, GuardCommand>;
 
@@ -187,7 +187,7 @@ impl Guard {
         };
         let held = self.hold.as_ref().map(Hold::inheritance).unwrap_or_default();
         let attached = GuardEvent::Attached { version: MONITOR_PROTOCOL, held };
-        if let Err(e) = caller.channel.send_fds(&attached, &[section.as_fd()], PATIENCE) {
+        if let Err(e) = caller.channel.send_fds(&attached, &[section.as_fd()], TIMEOUT) {
             tracing::warn!("a service asked to attach, but disconnected: {e}");
             return;
         }
@@ -282,7 +282,7 @@ impl Guard {
                 tracing::info!(monitor = number, pid, "a resource monitor has started");
                 let event = GuardEvent::MonitorStarted { number, pid };
                 if let Some(service) = &self.service
-                    && let Err(e) = service.channel.send_fds(&event, &[socket.as_fd()], PATIENCE)
+                    && let Err(e) = service.channel.send_fds(&event, &[socket.as_fd()], TIMEOUT)
                 {
                     // Its socket closes here, and the monitor ends by itself.
                     tracing::warn!("the service did not accept the socket of its monitor: {e}");

@@ -12,7 +12,7 @@ use crate::subject::Subject;
 use crate::{defined, evacuate, job, revert};
 
 /// For a regroup.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
@@ -45,11 +45,11 @@ impl Command {
             Subject::find(run_dir, word)?
                 .with_context(|| format!("no group '{word}' has a guest; see 'wolfpack status'"))
         };
-        let patiently = |resource: &str, work: fn(&Subject) -> Result<()>| {
+        let with_retries = |resource: &str, work: fn(&Subject) -> Result<()>| {
             let began = Instant::now();
             loop {
                 match find(resource).and_then(|subject| work(&subject)) {
-                    Err(e) if e.is::<ClientError>() && began.elapsed() < PATIENCE => {
+                    Err(e) if e.is::<ClientError>() && began.elapsed() < TIMEOUT => {
                         std::thread::sleep(LOOK)
                     }
                     outcome => return outcome,
@@ -68,9 +68,9 @@ impl Command {
                 find(group)?.choose(images)?;
                 println!("The choice is recorded; now run 'wolfpack group start {group}'.");
             }
-            Self::PrepareBoot { resource } => patiently(resource, Subject::prepare_boot)?,
-            Self::PrepareRestore { resource } => patiently(resource, Subject::prepare_restore)?,
-            Self::Record { resource } => patiently(resource, |subject| {
+            Self::PrepareBoot { resource } => with_retries(resource, Subject::prepare_boot)?,
+            Self::PrepareRestore { resource } => with_retries(resource, Subject::prepare_restore)?,
+            Self::Record { resource } => with_retries(resource, |subject| {
                 subject.record_state().and_then(|()| subject.record_definition(false)).map(drop)
             })?,
             Self::Revert { group, snapshot } => revert::run(&find(group)?, snapshot)?,

@@ -12,7 +12,7 @@ use crate::subject::Subject;
 use crate::virsh;
 
 /// Until the monitor begins the start.
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 fn can_revert(snapshot: &str, versions: &str) -> bool {
     let daemon = versions
@@ -55,7 +55,7 @@ pub(crate) fn run(subject: &Subject, snapshot: &str) -> Result<()> {
             return Ok(());
         }
         ensure!(
-            is_starting || began.elapsed() < PATIENCE,
+            is_starting || began.elapsed() < TIMEOUT,
             "the guest was not started here, so it is not reverted; see 'wolfpack status'"
         );
         sleep(LOOK);

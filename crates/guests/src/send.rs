@@ -24,7 +24,7 @@ use crate::tunnel::Tunnel;
 use crate::virsh;
 
 /// For the target's answer, for libvirt to give up, and for the group to stop.
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 /// The guest is paused while the end of its migration goes unnoticed.
 const GLANCE: Duration = Duration::from_millis(2);
 /// The ending of the file with the output of `virsh`.
@@ -128,7 +128,7 @@ fn transfer(
         is_wanted(guest, to)?;
         guest.files.qemu().context("its QEMU has ended")?;
         ensure!(
-            began.elapsed() < PATIENCE,
+            began.elapsed() < TIMEOUT,
             "wolfpack-guests does not answer there, or receives another guest"
         );
         thread::sleep(LOOK);
@@ -248,7 +248,7 @@ fn follow(guest: &Guest<'_>, arguments: &[&str], to: &str, limit: Duration) -> R
                 given_up = given_up.or_else(|| Some((why?, Instant::now())));
                 match &given_up {
                     // libvirt would wait for a lost node, perhaps with the guest paused, until the tunnel closes.
-                    Some((_, since)) if guest.is_down(to) || since.elapsed() > PATIENCE => {
+                    Some((_, since)) if guest.is_down(to) || since.elapsed() > TIMEOUT => {
                         child.kill()?
                     }
                     Some(_) => drop(virsh::run(&["domjobabort", arguments[1]])),
@@ -272,7 +272,7 @@ fn resume(guest: &Guest<'_>) -> Result<()> {
         {
             break;
         }
-        ensure!(began.elapsed() < PATIENCE, "libvirt does not resume the guest");
+        ensure!(began.elapsed() < TIMEOUT, "libvirt does not resume the guest");
         thread::sleep(LOOK);
     }
     Ok(())
@@ -310,7 +310,7 @@ fn finish(guest: &Guest<'_>, record: &Record, to: &str, outcome: Result<Stage>) 
         }
         Stage::Sent { .. } | Stage::Saved => {
             let began = Instant::now();
-            while guest.is_online_here().unwrap_or(true) && began.elapsed() < PATIENCE {
+            while guest.is_online_here().unwrap_or(true) && began.elapsed() < TIMEOUT {
                 // The group must follow its guest, also if the move was cancelled too late.
                 if guest.moving_to().is_ok_and(|now| now.as_deref() != Some(to))
                     && guest.is_online_here()?

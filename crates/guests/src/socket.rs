@@ -16,7 +16,7 @@ const RESUME: u32 = 28;
 const AUTH_LIST: u32 = 66;
 const HEADER_BYTES: u32 = 28;
 /// After this, the caller goes on with `virsh`, which can be interrupted.
-const PATIENCE: Duration = Duration::from_millis(200);
+const TIMEOUT: Duration = Duration::from_millis(200);
 
 /// That of the modular daemon, or else of `libvirtd`.
 #[must_use]
@@ -53,7 +53,7 @@ fn call(mut stream: &UnixStream, procedure: u32, arguments: &[u8]) -> io::Result
 /// libvirt refuses or is slow. The guest may run all the same.
 pub fn resume(domain: &str) -> io::Result<()> {
     let stream = UnixStream::connect(path())?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     // This is what lets root in.
     call(&stream, AUTH_LIST, &[])?;
     call(&stream, OPEN, &[&[0, 0, 0, 1], &*string(VIRSH_OPTIONS[2])?, &[0; 4]].concat())?;

@@ -30,7 +30,7 @@ use crate::stored::{self, Jobs, Record};
 
 const MAINTENANCE: &str = "maintenance";
 /// For a script, which renames directories and reloads systemd.
-const PATIENCE: Duration = Duration::from_mins(10);
+const TIMEOUT: Duration = Duration::from_mins(10);
 /// For a node without groups.
 const CLEARING: Duration = Duration::from_mins(2);
 
@@ -216,7 +216,7 @@ impl OwnRoles {
             for script in [Script::Release, Script::Role(directories)] {
                 let environment = machine::set_up(script, &job, &status, &[])?;
                 let shell = Program::new("/bin/sh").args(["-ec", &script.text(&job)]);
-                let run = shell.with(|shell| shell.envs(environment)).timeout(PATIENCE).run();
+                let run = shell.with(|shell| shell.envs(environment)).timeout(TIMEOUT).run();
                 run.map_err(|e| format!("role '{}': {e}", role.name))?;
             }
             println!("{}", whereabouts(&role.whole(), is_forced));

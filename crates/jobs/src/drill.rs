@@ -428,7 +428,7 @@ fn failure(s: &ClusterStatus, node: &String, groups: &[&GroupStatus], silence_s:
 }
 
 impl Drill {
-    pub(crate) const fn patience(&self) -> Duration {
+    pub(crate) const fn timeout(&self) -> Duration {
         Duration::from_secs(self.patience_s)
     }
 }

@@ -45,12 +45,12 @@ pub(crate) enum Goal {
 pub(crate) enum Delay {
     /// Work is under way that has a limit of its own, or grows with the data.
     Working(String),
-    /// This may pass, within [`PATIENCE`].
+    /// This may pass, within [`TIMEOUT`].
     Waiting(String),
     Failed(String),
 }
 
-pub(crate) const PATIENCE: Duration = Duration::from_mins(3);
+pub(crate) const TIMEOUT: Duration = Duration::from_mins(3);
 
 impl Goal {
     pub(crate) fn check(&self, s: &ClusterStatus) -> Result<(), Delay> {

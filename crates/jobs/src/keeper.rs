@@ -12,7 +12,7 @@ use wolfpack_kinds::replica::Options;
 use wolfpack_types::NodeId;
 use wolfpack_types::objects::GroupState;
 
-use crate::goal::{Delay, PATIENCE};
+use crate::goal::{Delay, TIMEOUT};
 use crate::replicas::Replicated;
 use crate::stored;
 
@@ -80,7 +80,7 @@ pub fn await_own(service: &Service, group: &str) -> Result<Option<String>, Clien
         };
         match keeper.outcome(service)? {
             Ok(()) => return Ok(None),
-            Err(Delay::Waiting(_)) if began.elapsed() < PATIENCE => std::thread::sleep(PACE),
+            Err(Delay::Waiting(_)) if began.elapsed() < TIMEOUT => std::thread::sleep(PACE),
             Err(Delay::Waiting(why) | Delay::Working(why) | Delay::Failed(why)) => {
                 return keeper.withdraw(service).map(|()| Some(why));
             }

@@ -25,7 +25,7 @@ use wolfpack_types::objects::{GroupState, Wanted};
 use crate::stored;
 
 const SOCKET: &str = "owner.sock";
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// However many ask, the service is asked at most this often.
 const PAUSE: Duration = Duration::from_millis(50);
 const CALLERS_MAX: usize = 256;
@@ -108,7 +108,7 @@ fn look(service: &Service) -> Result<Groups, ClientError> {
 /// The socket cannot be made.
 pub fn serve(socket: &Path) -> io::Result<()> {
     let path = socket.with_file_name(SOCKET);
-    let service = Service::new(socket, PATIENCE);
+    let service = Service::new(socket, TIMEOUT);
     // That of the last run, if there is one.
     let _ = fs::remove_file(&path);
     let listener = UnixListener::bind(&path)?;
@@ -139,8 +139,8 @@ fn answer(
     groups: &Result<Groups, String>,
     run_dir: &Path,
 ) -> io::Result<()> {
-    client.set_write_timeout(Some(PATIENCE))?;
-    client.set_read_timeout(Some(PATIENCE))?;
+    client.set_write_timeout(Some(TIMEOUT))?;
+    client.set_read_timeout(Some(TIMEOUT))?;
     write_json_line(client, &groups.as_ref().map(|groups| &groups.presences))?;
     let Admission { group, job } = read_line(&mut BufReader::new(client.take(REQUEST_BYTES_MAX)))?;
     let admit = || -> Verdict {
@@ -173,7 +173,7 @@ fn connect(
 ) -> Result<(Option<Presence>, BufReader<UnixStream>), String> {
     let read = || -> io::Result<(Answer, _)> {
         let stream = UnixStream::connect(socket.with_file_name(SOCKET))?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         let mut reader = BufReader::new(stream);
         Ok((read_line(&mut reader)?, reader))
     };
@@ -197,7 +197,7 @@ pub fn ask(socket: &Path, group: &str) -> Result<Option<Presence>, String> {
 pub fn admit(socket: &Path, admission: &Admission) -> Result<bool, String> {
     let (_, mut reader) = connect(socket, &admission.group)?;
     let mut exchange = || -> io::Result<Verdict> {
-        reader.get_ref().set_read_timeout(Some(program::TIMEOUT + PATIENCE))?;
+        reader.get_ref().set_read_timeout(Some(program::TIMEOUT + TIMEOUT))?;
         write_json_line(reader.get_ref(), admission)?;
         read_line(&mut reader)
     };

@@ -13,7 +13,7 @@ use wolfpack_insight::rehearsals::copying;
 use wolfpack_insight::{Service, source};
 
 use crate::drill::trial::{self, Trial};
-use crate::goal::{self, Delay, Goal, PATIENCE};
+use crate::goal::{self, Delay, Goal, TIMEOUT};
 use crate::job::{Action, Job};
 use crate::keeper::Keeper;
 use crate::machine::{self, Script};
@@ -207,7 +207,7 @@ impl Attempt {
         let status_is_older = self.asked < requests.len();
         self.change(service, s, &requests, None)?;
         let may_answer =
-            self.began.elapsed() < PATIENCE && all.iter().all(|r| !s.unrehearsed.contains(&r.node));
+            self.began.elapsed() < TIMEOUT && all.iter().all(|r| !s.unrehearsed.contains(&r.node));
         let is_copying = all.iter().any(|r| !copying(s, &r.group, self.began).is_empty());
         if status_is_older || is_copying || may_answer && all.iter().any(|r| r.is_pending) {
             return Err(Trouble::NotYet("the nodes rehearse a failover".into()));
@@ -221,8 +221,8 @@ impl Attempt {
                 self.worked = Instant::now();
                 Trouble::NotYet(what)
             }
-            Delay::Waiting(what) if self.worked.elapsed() < PATIENCE => Trouble::NotYet(what),
-            Delay::Waiting(what) => format!("after {} s, {what}", PATIENCE.as_secs()).into(),
+            Delay::Waiting(what) if self.worked.elapsed() < TIMEOUT => Trouble::NotYet(what),
+            Delay::Waiting(what) => format!("after {} s, {what}", TIMEOUT.as_secs()).into(),
             Delay::Failed(why) => why.into(),
         })
     }

@@ -22,7 +22,7 @@ use crate::stored::{Jobs, Record};
 use crate::update::reboot_timeout;
 
 /// For an answer of the service.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Between two looks at an own step: a quarter of its time so far, within these bounds.
 const PACE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
 /// The longest such pause in a drill, where it may prolong an outage.
@@ -47,7 +47,7 @@ struct Worker {
 
 /// Runs until the process is killed.
 pub fn run(socket: &Path) -> ! {
-    let service = Service::new(socket, PATIENCE);
+    let service = Service::new(socket, TIMEOUT);
     let (wake, woken) = sync_channel(1);
     let watch = Request::TreeWatch { key: KEY.into(), recursive: true };
     // A full channel wakes the worker already.

@@ -27,7 +27,7 @@ use wolfpack_types::caller::{GROUPS, Right};
 const SERVICE: &str = "wolfpack";
 const LINE_MAX: u64 = 8192;
 const NAME_MAX: usize = 256;
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 fn main() -> ExitCode {
     match answer() {
@@ -54,7 +54,7 @@ fn answer() -> io::Result<()> {
 fn begin(user: &str, right: Right) -> LoginReply {
     let socket = std::env::var_os("WOLFPACK_SOCKET").unwrap_or_else(|| DEFAULT_SOCKET.into());
     let request = Request::AccessSession { user: user.to_owned(), right };
-    let asked = Client::connect(Path::new(&socket), PATIENCE).and_then(|mut c| c.request(&request));
+    let asked = Client::connect(Path::new(&socket), TIMEOUT).and_then(|mut c| c.request(&request));
     let (session, why) = match asked {
         Ok(Reply::LoggedIn(login)) => (login.session, None),
         Ok(_) => (None, Some("the cluster service has begun no session".to_owned())),

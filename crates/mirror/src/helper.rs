@@ -21,7 +21,7 @@ const PEER_IS_OUTDATED: u8 = 4;
 const NOT_KNOWN: u8 = 1;
 
 /// How long a frozen primary's question waits for the record. If that comes later, the agent resumes the device.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const LOOK: Duration = Duration::from_millis(5);
 
 fn former() -> PathBuf {
@@ -76,7 +76,7 @@ fn fence(minor: u32) -> u8 {
     let primary = || fs::read_to_string(&read_only).is_ok_and(|text| text.trim() == "0");
     let begun = Instant::now();
     while !Mark::Granted.is_set(minor) {
-        if !primary() || begun.elapsed() >= PATIENCE {
+        if !primary() || begun.elapsed() >= TIMEOUT {
             return NOT_KNOWN;
         }
         thread::sleep(LOOK);

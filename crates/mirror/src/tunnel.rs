@@ -17,7 +17,7 @@ use wolfpack_tunnel::{Tunnel, listen, stand_in};
 use wolfpack_types::NodeId;
 
 /// DRBD notices a silent peer by itself, and sooner.
-const PATIENCE: Duration = Duration::from_mins(10);
+const TIMEOUT: Duration = Duration::from_mins(10);
 const NOBODY: u32 = 65_534;
 
 /// What the agent gives the process on its standard input.
@@ -66,7 +66,7 @@ pub fn run() -> io::Result<()> {
     setuid(Uid::from_raw(NOBODY))?;
     let (entrance, exits) =
         if is_first { (Some(listener), vec![]) } else { (None, vec![listener]) };
-    let tunnel = Tunnel::start(identity, exits, own.inside(), PATIENCE)?;
+    let tunnel = Tunnel::start(identity, exits, own.inside(), TIMEOUT)?;
     tunnel.trust([(peer.node, peers_certificate)].into());
     if let Some(entrance) = entrance {
         tunnel.route(peer.node, peer.address);

@@ -31,7 +31,7 @@ const LOOK: Duration = Duration::from_secs(1);
 /// Without receivers; also the longest pause.
 const IDLE: Duration = Duration::from_secs(3);
 /// For an answer of the service.
-const PATIENCE: Duration = Duration::from_secs(12);
+const TIMEOUT: Duration = Duration::from_secs(12);
 /// Without a round for so long, this notifier counts as silent.
 const SILENCE: Duration = Duration::from_secs(20);
 
@@ -87,7 +87,7 @@ struct Agent {
 
 pub(crate) fn run(socket: &Path, state: Option<&Path>) -> ! {
     let own = state.map(own_file::read).unwrap_or_default();
-    let mut agent = Agent::new(Service::new(socket, PATIENCE), own);
+    let mut agent = Agent::new(Service::new(socket, TIMEOUT), own);
     let mut said = None;
     let mut kept = agent.own.last;
     loop {

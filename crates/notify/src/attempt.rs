@@ -17,7 +17,7 @@ use wolfpack_types::Instant;
 
 use crate::message::Notification;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why nothing was delivered; or what a delivery has left out for good, if anything.
 pub(crate) type Outcome = Result<Option<String>, Failure>;
@@ -48,7 +48,7 @@ pub(crate) struct Process(Child);
 impl Attempt {
     pub(crate) fn begin(channel: &Channel, options: &Options, notification: &Notification) -> Self {
         match start(channel, options, notification) {
-            Ok(child) => Self::Running { child: Process(child), until: boottime() + PATIENCE },
+            Ok(child) => Self::Running { child: Process(child), until: boottime() + TIMEOUT },
             Err(e) => Self::Ended(Err(format!("its program cannot be started: {e}").into())),
         }
     }
@@ -59,7 +59,7 @@ impl Attempt {
             Self::Ended(outcome) => return Some(outcome.clone()),
             Self::Running { child: Process(child), until } => match child.try_wait() {
                 Ok(None) if boottime() < *until => return None,
-                Ok(None) => Err(format!("no answer within {} s", PATIENCE.as_secs()).into()),
+                Ok(None) => Err(format!("no answer within {} s", TIMEOUT.as_secs()).into()),
                 Ok(Some(status)) => {
                     let said = child.stdout.as_mut().and_then(|out| io::read_to_string(out).ok());
                     match said.and_then(|said| serde_json::from_str(&said).ok()) {

@@ -23,7 +23,7 @@ pub(crate) const SERVER: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 77, 0, 254));
 const PORTS: Range<u16> = 3348..3400;
 const KNOCK: Duration = Duration::from_millis(500);
 /// Without a limit, a connection to a node that has lost power waits for hours.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A keeper's end of the tunnel.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -69,7 +69,7 @@ impl<'a> Links<'a> {
         let (tunnels_port, listeners) = { PORTS }.find_map(take).with_context(|| {
             format!("no TCP port from {} to {} is free", PORTS.start, PORTS.end - 1)
         })?;
-        let tunnel = Tunnel::start(Identity::new()?, listeners, (SERVER, port).into(), PATIENCE)?;
+        let tunnel = Tunnel::start(Identity::new()?, listeners, (SERVER, port).into(), TIMEOUT)?;
         tunnel.route(setup.node, (own, tunnels_port).into());
         Ok(Self {
             setup,

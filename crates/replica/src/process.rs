@@ -15,7 +15,7 @@ const SLICE_MS: u8 = 10;
 /// Of a program's output, so much of the end is kept: the history of 20,000 timelines.
 const OUTPUT_BYTES_MAX: usize = 1 << 20;
 /// How long a short command or a query may take.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 /// The line that ends an answer in a [`Session`].
 pub(crate) const END: &str = "wolfpack-end";
 
@@ -121,7 +121,7 @@ impl Drop for Tool {
 pub(crate) fn output(command: Command) -> Result<String> {
     let mut time = Stopwatch::default();
     Tool::start(command)?.finish(|_| {
-        ensure!(time.elapsed() < PATIENCE, "no answer within {PATIENCE:?}");
+        ensure!(time.elapsed() < TIMEOUT, "no answer within {TIMEOUT:?}");
         Ok(())
     })
 }
@@ -132,7 +132,7 @@ pub(crate) struct LoginHangs;
 
 impl std::fmt::Display for LoginHangs {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "no answer within {PATIENCE:?}")
+        write!(f, "no answer within {TIMEOUT:?}")
     }
 }
 
@@ -140,7 +140,7 @@ impl std::fmt::Display for LoginHangs {
 pub(crate) fn output_of_login(command: Command) -> Result<String> {
     let mut time = Stopwatch::default();
     Tool::start(command)?.finish(|_| {
-        ensure!(time.elapsed() < PATIENCE, LoginHangs);
+        ensure!(time.elapsed() < TIMEOUT, LoginHangs);
         Ok(())
     })
 }

@@ -16,7 +16,7 @@ use std::thread::JoinHandle;
 use anyhow::{Context, Result, bail, ensure};
 use nix::poll::{PollFd, PollFlags, poll};
 
-use crate::process::PATIENCE;
+use crate::process::TIMEOUT;
 
 const DATA_BYTES_MAX: usize = 1 << 16;
 /// An idle sender shows so often that it is alive.
@@ -73,7 +73,7 @@ impl Drop for Sender {
 
 fn send(standby: &UnixStream, mut source: Command, ends: &AtomicBool) -> Result<()> {
     // A backup holds locks, which a standby without power must not prolong.
-    standby.set_write_timeout(Some(PATIENCE))?;
+    standby.set_write_timeout(Some(TIMEOUT))?;
     let mut child = source.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let said = child.stderr.take().map(|errors| std::thread::spawn(|| last_words(errors)));
     let forwarded = forward(standby, &mut child, ends);
@@ -118,7 +118,7 @@ pub(crate) fn receive(
     mut sink: impl Write,
     mut go_on: impl FnMut(u64) -> Result<()>,
 ) -> Result<()> {
-    primary.set_read_timeout(Some(PATIENCE))?;
+    primary.set_read_timeout(Some(TIMEOUT))?;
     let mut bytes = 0;
     loop {
         go_on(bytes)?;

@@ -71,9 +71,9 @@ fn watch(guard: &Link, lease: &Lease, times: &Times) -> Result<(), RpcError> {
 
 /// Freezes all resources, and kills the guard, so that its successor ends them. The kill alone would
 /// take too long, and does not end a guard that hangs in the kernel.
-pub(crate) fn enforce(guard: &Link, patience: Duration) {
+pub(crate) fn enforce(guard: &Link, timeout: Duration) {
     let frozen = Program::new(monitor_program()).arg("--freeze").arg(&guard.run_dir);
-    let frozen = frozen.timeout(patience).run();
+    let frozen = frozen.timeout(timeout).run();
     let killed = kill_guard(guard);
     tracing::error!("the guard hangs: the service freezes all resources, and kills the guard");
     if let Err(e) = frozen {

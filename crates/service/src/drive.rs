@@ -52,9 +52,9 @@ const JOBS: usize = 16;
 const CALLS: usize = 64;
 
 /// A disk that takes longer to open the store is named, and again each time.
-const DISK_PATIENCE: Duration = Duration::from_secs(5);
+const DISK_TIMEOUT: Duration = Duration::from_secs(5);
 /// And is waited for so long.
-const DISK_PATIENCE_MAX: Duration = Duration::from_secs(600);
+const DISK_TIMEOUT_MAX: Duration = Duration::from_secs(600);
 
 /// Starts the service and runs it to its end; returns the exit code.
 pub(crate) fn run(args: &Args, blocked: Blocked) -> Result<u8, StartError> {
@@ -108,7 +108,7 @@ fn open_store(dir: &Path) -> Result<(Store, Loaded, bool), StartError> {
     let shown = dir.display().to_string();
     let begun = std::time::Instant::now();
     let watch = move || {
-        while opening.recv_timeout(DISK_PATIENCE) == Err(RecvTimeoutError::Timeout) {
+        while opening.recv_timeout(DISK_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
             let why = format!(
                 "the disk under {shown} is slow: the store has not been opened for {} s",
                 begun.elapsed().as_secs()
@@ -116,7 +116,7 @@ fn open_store(dir: &Path) -> Result<(Store, Loaded, bool), StartError> {
             tracing::warn!("{why}");
             systemd::status(&why);
             // It would put off the end of a stop, too.
-            if begun.elapsed() < DISK_PATIENCE_MAX {
+            if begun.elapsed() < DISK_TIMEOUT_MAX {
                 systemd::still_starting();
             }
         }

@@ -33,9 +33,9 @@ use crate::systemd;
 const ROUND: Duration = Duration::from_millis(250);
 /// A leave that takes longer is ended by the guard. (The core waits for each resource as long as that may
 /// take to end.)
-const LEAVE_PATIENCE: Duration = Duration::from_hours(1);
+const LEAVE_TIMEOUT: Duration = Duration::from_hours(1);
 /// Beyond the margin, for the guard to say that everything is ended.
-const END_PATIENCE: Duration = Duration::from_secs(5);
+const END_TIMEOUT: Duration = Duration::from_secs(5);
 /// After the last message of a clean leave, for it to be sent and, if need be, sent again.
 const LINGER: Duration = Duration::from_millis(100);
 /// Queues of the [`Inbox`].
@@ -73,9 +73,9 @@ enum Got {
 }
 
 impl Inbox {
-    fn next(&self, patience: Duration) -> Got {
+    fn next(&self, timeout: Duration) -> Got {
         let look = || self.turn.order(QUEUES).find_map(|queue| self.look(queue));
-        post::wait(patience, look).unwrap_or(Got::Nothing)
+        post::wait(timeout, look).unwrap_or(Got::Nothing)
     }
 
     /// What one of the queues has.
@@ -158,7 +158,7 @@ impl Service {
             core: self.pulse.clone(),
             driver: self.effects.driver.pulse(),
             store: self.effects.store.pulse(),
-            patience: self.effects.config.times.hang_timeout,
+            timeout: self.effects.config.times.hang_timeout,
             lease: self.effects.config.times.lease,
         }
     }
@@ -294,7 +294,7 @@ impl Service {
             Got::Leave => {
                 systemd::stopping();
                 if self.leave_until.is_none() {
-                    self.leave_until = Some(boottime() + LEAVE_PATIENCE);
+                    self.leave_until = Some(boottime() + LEAVE_TIMEOUT);
                 }
                 Some(Input::Leave)
             }
@@ -472,7 +472,7 @@ impl Service {
             tracing::error!("the guard does not accept commands: {e}");
             return;
         }
-        let until = boottime() + self.effects.config.times.margin + END_PATIENCE;
+        let until = boottime() + self.effects.config.times.margin + END_TIMEOUT;
         loop {
             let now = boottime();
             if now >= until {

@@ -299,21 +299,21 @@ impl Journal {
         all.map(|(_, e)| Arc::clone(e)).collect()
     }
 
-    /// Waits until there is something after the cursor, at most `patience`.
-    pub(crate) fn wait(&self, cursor: Cursor, patience: Duration) {
+    /// Waits until there is something after the cursor, at most `timeout`.
+    pub(crate) fn wait(&self, cursor: Cursor, timeout: Duration) {
         let nothing = |log: &mut Log| {
             let end = |ring: &Ring| ring.gone + ring.events.len() as u64;
             end(&log.own) <= cursor.own && (!cursor.all_nodes || end(&log.others) <= cursor.others)
         };
         // What it returns does not matter: the caller looks again.
-        let _ = self.shared.news.wait_timeout_while(self.log(), patience, nothing);
+        let _ = self.shared.news.wait_timeout_while(self.log(), timeout, nothing);
     }
 
-    /// Waits until what was recorded is written, at most `patience` for each file.
-    pub(crate) fn flush(&self, patience: Duration) {
+    /// Waits until what was recorded is written, at most `timeout` for each file.
+    pub(crate) fn flush(&self, timeout: Duration) {
         let Shared { own_file, others_file, objects_file, journald, .. } = self.shared.as_ref();
         for file in [own_file, others_file, objects_file, journald].into_iter().flatten() {
-            file.flush(patience);
+            file.flush(timeout);
         }
     }
 

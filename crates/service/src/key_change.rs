@@ -23,7 +23,7 @@ use crate::effects::{Effects, entropy, refusal};
 use crate::jobs::{Done, no_thread, read_key};
 
 /// For a step on all nodes, whose disks may be busy.
-const STEP_PATIENCE: Duration = Duration::from_secs(10);
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Who has asked this node for a step is the only one that may for so long.
 const FOLLOWED: Duration = Duration::from_secs(15);
 
@@ -167,7 +167,7 @@ impl Effects {
             steps: present.ways_to(&new).into(),
             call,
             waiting: BTreeSet::new(),
-            until: Instant::now() + STEP_PATIENCE,
+            until: Instant::now() + STEP_TIMEOUT,
         });
         Ok(())
     }
@@ -217,7 +217,7 @@ impl Effects {
         let me = self.config.me;
         if let Some(change) = &mut self.keys.change {
             change.call = call;
-            change.until = Instant::now() + STEP_PATIENCE;
+            change.until = Instant::now() + STEP_TIMEOUT;
             change.waiting = circle.members.iter().copied().chain([me]).collect();
         }
         if let Err(why) = self.write_key(me, call, (step.used(), step.also())) {

@@ -27,7 +27,7 @@ use crate::api::ApiCall;
 use crate::post::{self, Post};
 
 /// How long the core is waited for.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// It is looked anew so often, whatever the watch has said or missed.
 const LOOK: Duration = Duration::from_secs(60);
 /// More changes than this at once end the watch; the next look finds them.
@@ -130,7 +130,7 @@ pub(crate) fn read(calls: &Post<ApiCall>) -> Option<Option<Vec<Disk>>> {
 pub(crate) fn ask(calls: &Post<ApiCall>, call: impl Into<Call>) -> Option<Option<Reply>> {
     let (reply, answer) = post::queue(1);
     calls.send(ApiCall { call: call.into(), reply, watch: None }).ok()?;
-    Some(answer.recv_timeout(PATIENCE).ok())
+    Some(answer.recv_timeout(TIMEOUT).ok())
 }
 
 fn disk(key: &TreeKey) -> Option<Disk> {

@@ -83,7 +83,7 @@ use crate::args::Args;
 use crate::recorder::Recorder;
 
 /// A panic is held up so long for the recorder: the guard is not waiting for it.
-const PANIC_PATIENCE: Duration = Duration::from_millis(250);
+const PANIC_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// systemd starts it again at once and for ever: what lasts is said once in a while, not five times a second.
 const BACK_OFF: Duration = Duration::from_secs(5);
@@ -131,7 +131,7 @@ fn end_at_panic() {
 fn record_panics(recorder: Recorder) {
     let end = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
-        recorder.end(&format!("panic: {info}"), PANIC_PATIENCE);
+        recorder.end(&format!("panic: {info}"), PANIC_TIMEOUT);
         end(info);
     }));
 }

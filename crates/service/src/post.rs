@@ -62,9 +62,9 @@ impl<T> Post<T> {
     pub(crate) fn send_timeout(
         &self,
         item: T,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<(), SendTimeoutError<T>> {
-        let sent = self.sender().send_timeout(item, patience);
+        let sent = self.sender().send_timeout(item, timeout);
         self.reader.unpark();
         sent
     }
@@ -83,10 +83,10 @@ impl<T> Drop for Post<T> {
     }
 }
 
-/// What `look` finds, or None after `patience`. The thread sleeps between two looks until a [`Post`] or
+/// What `look` finds, or None after `timeout`. The thread sleeps between two looks until a [`Post`] or
 /// a [`bell`] wakes it.
-pub(crate) fn wait<T>(patience: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
-    let until = Instant::now().checked_add(patience);
+pub(crate) fn wait<T>(timeout: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
+    let until = Instant::now().checked_add(timeout);
     loop {
         if let Some(found) = look() {
             return Some(found);
@@ -102,14 +102,14 @@ pub(crate) fn wait<T>(patience: Duration, mut look: impl FnMut() -> Option<T>) -
 /// The next of one queue, by the thread that made it.
 pub(crate) fn recv_timeout<T>(
     queue: &Receiver<T>,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<T, RecvTimeoutError> {
     let look = || match queue.try_recv() {
         Ok(item) => Some(Ok(item)),
         Err(TryRecvError::Empty) => None,
         Err(TryRecvError::Disconnected) => Some(Err(RecvTimeoutError::Disconnected)),
     };
-    wait(patience, look).unwrap_or(Err(RecvTimeoutError::Timeout))
+    wait(timeout, look).unwrap_or(Err(RecvTimeoutError::Timeout))
 }
 
 /// Whose turn it is to be looked at first: no queue that is always full keeps the others waiting.

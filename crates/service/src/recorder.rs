@@ -143,20 +143,20 @@ impl Recorder {
     }
 
     /// The instance is over, with the step that is under way (a panic in it is what is looked for).
-    /// Waits until what was recorded is written, at most `patience`.
-    pub(crate) fn end(&self, why: &str, patience: Duration) {
+    /// Waits until what was recorded is written, at most `timeout`.
+    pub(crate) fn end(&self, why: &str, timeout: Duration) {
         let Some(shared) = &self.0 else { return };
         // A panic may have come in the midst of a step, never with the lock held.
         let Ok(mut steps) = shared.steps.try_lock() else { return };
         shared.finish(&mut steps);
         if let Some(queue) = steps.queue.take() {
             // A recorder that has stopped needs no end.
-            let _ = queue.send_timeout(Item::End(why.to_owned()), patience);
+            let _ = queue.send_timeout(Item::End(why.to_owned()), timeout);
         }
         drop(steps);
         shared.thread.unpark();
         // Nothing is ever sent: it ends when the thread does.
-        let _ = shared.over.recv_timeout(patience);
+        let _ = shared.over.recv_timeout(timeout);
     }
 }
 

@@ -70,11 +70,11 @@ impl Sink {
         }
     }
 
-    /// Waits until everything queued is written, at most `patience`.
-    pub(crate) fn flush(&self, patience: Duration) {
+    /// Waits until everything queued is written, at most `timeout`.
+    pub(crate) fn flush(&self, timeout: Duration) {
         let (done, wait) = bounded(1);
-        if self.lines.send_timeout(Item::Flush(done), patience).is_ok() {
-            let _ = wait.recv_timeout(patience);
+        if self.lines.send_timeout(Item::Flush(done), timeout).is_ok() {
+            let _ = wait.recv_timeout(timeout);
         }
     }
 }

@@ -32,7 +32,7 @@ const ASK_AGAIN: Duration = Duration::from_secs(10);
 /// How often that is looked at.
 const LOOK: Duration = Duration::from_secs(5);
 /// A guard that says nothing for less is only late.
-const GUARD_PATIENCE_MIN: Duration = Duration::from_secs(3);
+const GUARD_TIMEOUT_MIN: Duration = Duration::from_secs(3);
 
 /// What is known of one monitor.
 #[derive(Debug)]
@@ -146,8 +146,8 @@ impl Supervision {
     pub(crate) fn guard_silent(&mut self, effects: &Effects, now: Instant) -> Option<ExitReason> {
         let times = &effects.config.times;
         let beat = effects.guard.last_beat();
-        let patience = ((times.lease + times.margin) * 2).max(GUARD_PATIENCE_MIN);
-        let silent = (beat != Instant::ZERO && now.since(beat) > patience).then_some(beat);
+        let timeout = ((times.lease + times.margin) * 2).max(GUARD_TIMEOUT_MIN);
+        let silent = (beat != Instant::ZERO && now.since(beat) > timeout).then_some(beat);
         // Twice: after a stall of the whole machine the service may just have woken first.
         let again = std::mem::replace(&mut self.silent_beat, silent) == silent;
         silent.filter(|_| again).map(|beat| {

@@ -68,7 +68,7 @@ pub(crate) struct Chain {
     pub(crate) driver: DriverPulse,
     pub(crate) store: StorePulse,
     /// A part that stands still for longer hangs.
-    pub(crate) patience: Duration,
+    pub(crate) timeout: Duration,
     pub(crate) lease: Duration,
 }
 
@@ -83,13 +83,13 @@ impl Chain {
         }
         let driver = self.driver.silent_for();
         let store = self.store.busy_for();
-        if driver > self.patience {
+        if driver > self.timeout {
             return Some(format!(
                 "the network driver has not responded for {} ms",
                 driver.as_millis()
             ));
         }
-        (store > self.patience.max(FROZEN_DISK)).then(|| {
+        (store > self.timeout.max(FROZEN_DISK)).then(|| {
             format!("the database has been waiting for the disk for {} ms", store.as_millis())
         })
     }
@@ -174,12 +174,12 @@ mod tests {
             driver: driver.pulse(),
             store: StorePulse::default(),
             lease: Duration::ZERO,
-            patience: Duration::from_secs(5),
+            timeout: Duration::from_secs(5),
         };
         assert_eq!(chain.hangs(true), None);
         assert!(chain.hangs(false).is_some_and(|why| why.contains("main loop")));
         driver.stop();
-        let impatient = Chain { patience: Duration::ZERO, ..chain };
+        let impatient = Chain { timeout: Duration::ZERO, ..chain };
         thread::sleep(Duration::from_millis(1));
         let why = impatient.hangs(true);
         assert!(why.as_ref().is_some_and(|why| why.contains("network driver")), "{why:?}");

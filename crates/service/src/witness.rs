@@ -33,7 +33,7 @@ const QUEUE: usize = 1024;
 /// How often a former witness is tried to be told that it was replaced, and how long one try may take.
 const FAREWELLS: u32 = 5;
 const FAREWELL_PAUSE: Duration = Duration::from_secs(5);
-const FAREWELL_PATIENCE: Duration = Duration::from_secs(10);
+const FAREWELL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The witness that is open here, if any, and the thread of its register.
 #[derive(Debug)]
@@ -283,7 +283,7 @@ fn say_farewell(place: &WitnessPlace, view: &View) -> Result<(), Farewell> {
         let asked = command.id();
         thread.command(command);
         loop {
-            match notices.recv_timeout(FAREWELL_PATIENCE) {
+            match notices.recv_timeout(FAREWELL_TIMEOUT) {
                 Ok(RegisterNotice::Event(event)) => match event {
                     RegisterEvent::Promised { .. } | RegisterEvent::Accepted { .. } => break,
                     RegisterEvent::Failed { id, why } if Some(id) == asked => {

@@ -27,7 +27,7 @@ use wolfpack_types::monitor::{
 use wolfpack_types::objects::ResourceState;
 
 /// For everything that must come: far longer than it takes.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 type GuardEnd = Channel<GuardEvent, GuardCommand>;
 type MonitorEnd = Channel<MonitorEvent, MonitorCommand>;
@@ -84,7 +84,7 @@ fn socket(dir: &Path) -> PathBuf {
 }
 
 fn command(guard: &GuardEnd) -> GuardCommand {
-    guard.recv(Some(PATIENCE)).unwrap().expect("a command for the guard").message
+    guard.recv(Some(TIMEOUT)).unwrap().expect("a command for the guard").message
 }
 
 /// Answers `StartMonitor` with a new socket; returns the monitor's end of it, greeted.
@@ -92,11 +92,11 @@ fn start_monitor(guard: &GuardEnd, me: NodeInc) -> MonitorEnd {
     assert_eq!(command(guard), GuardCommand::StartMonitor { number: 1 });
     let (ours, theirs) = MonitorEnd::pair().unwrap();
     let started = GuardEvent::MonitorStarted { number: 1, pid: std::process::id() };
-    guard.send_fds(&started, &[theirs.as_fd()], PATIENCE).unwrap();
+    guard.send_fds(&started, &[theirs.as_fd()], TIMEOUT).unwrap();
     drop(theirs);
     let hello = MonitorCommand::Hello { version: MONITOR_PROTOCOL, me };
-    assert_eq!(ours.recv(Some(PATIENCE)).unwrap().unwrap().message, hello);
-    ours.send(&MonitorEvent::Hello { version: MONITOR_PROTOCOL }, PATIENCE).unwrap();
+    assert_eq!(ours.recv(Some(TIMEOUT)).unwrap().unwrap().message, hello);
+    ours.send(&MonitorEvent::Hello { version: MONITOR_PROTOCOL }, TIMEOUT).unwrap();
     ours
 }
 
@@ -116,18 +116,18 @@ impl Node {
         };
         let section = Section::create(me).unwrap();
         let attached = GuardEvent::Attached { version: MONITOR_PROTOCOL, held: Vec::new() };
-        guard.send_fds(&attached, &[section.as_fd()], PATIENCE).unwrap();
+        guard.send_fds(&attached, &[section.as_fd()], TIMEOUT).unwrap();
         let monitor = start_monitor(&guard, me);
         Self { dir, service, guard, section, monitor, me }
     }
 
     fn ask(&self, request: &Request) -> Result<Reply, ClientError> {
-        Client::connect(&socket(self.dir.path()), PATIENCE)?.request(request)
+        Client::connect(&socket(self.dir.path()), TIMEOUT)?.request(request)
     }
 
     /// Asks until the answer is as wanted.
     fn until(&self, what: &str, request: &Request, good: impl Fn(&Reply) -> bool) -> Reply {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let reply = self.ask(request);
             match &reply {
@@ -156,7 +156,7 @@ impl Node {
     /// The next command for the monitor that is not `Announce`.
     fn monitor_command(&self) -> MonitorCommand {
         loop {
-            let next = self.monitor.recv(Some(PATIENCE)).unwrap().expect("a command").message;
+            let next = self.monitor.recv(Some(TIMEOUT)).unwrap().expect("a command").message;
             if !matches!(next, MonitorCommand::Announce { .. }) {
                 return next;
             }
@@ -180,7 +180,7 @@ impl Node {
         assert_eq!((resource.name.as_str(), resource.group.as_str()), ("app", "g"));
         let outcome = Ok(());
         let done = MonitorEvent::Done { call, resource: resource.id, outcome };
-        self.monitor.send(&done, PATIENCE).unwrap();
+        self.monitor.send(&done, TIMEOUT).unwrap();
         self.until("online", &Request::ResourceStatus { resource: None }, |r| {
             matches!(r, Reply::Resources { resources } if resources[0].state == ResourceState::Online)
         });
@@ -188,7 +188,7 @@ impl Node {
     }
 
     fn ended(&mut self) -> ExitStatus {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             if let Some(status) = self.service.try_wait().unwrap() {
                 return status;
@@ -204,7 +204,7 @@ impl Node {
             if let GuardCommand::TerminateAll { why } = command(&self.guard) {
                 let left = Vec::new();
                 let said = GuardEvent::Terminated { me: self.me, why, left };
-                return self.guard.send(&said, PATIENCE).unwrap();
+                return self.guard.send(&said, TIMEOUT).unwrap();
             }
         }
     }
@@ -251,7 +251,7 @@ fn a_cluster_is_created_kept_and_left() {
         &Request::GroupStatus { group: None },
         |r| matches!(r, Reply::Groups { groups } if groups.len() == 1 && groups[0].name == "kept"),
     );
-    let events = Client::connect(&socket(node.dir.path()), PATIENCE).unwrap();
+    let events = Client::connect(&socket(node.dir.path()), TIMEOUT).unwrap();
     let events: Result<Vec<_>, _> = events.events(0, false).unwrap().collect();
     let starts = events.unwrap();
     let starts = starts.iter().filter(|e| e.event.text.contains("service of node 1.")).count();
@@ -278,7 +278,7 @@ fn a_dead_monitor_is_blamed_and_its_resources_are_restored() {
     std::mem::forget(recorder.begin(EntryPoint::IsAlive, app, wolfpack_types::Instant(1)));
     node.monitor.shutdown();
     let ended = GuardEvent::MonitorEnded { number: 1, how: "killed by the test".into() };
-    node.guard.send(&ended, PATIENCE).unwrap();
+    node.guard.send(&ended, TIMEOUT).unwrap();
     node.monitor = start_monitor(&node.guard, node.me);
     let MonitorCommand::Online { call, resource, mode } = node.monitor_command() else {
         panic!("not asked to restore it")
@@ -286,11 +286,11 @@ fn a_dead_monitor_is_blamed_and_its_resources_are_restored() {
     assert_eq!(resource.id, app);
     assert_eq!(mode, wolfpack_types::monitor::OnlineMode::Restore);
     let done = MonitorEvent::Done { call, resource: app, outcome: Ok(()) };
-    node.monitor.send(&done, PATIENCE).unwrap();
+    node.monitor.send(&done, TIMEOUT).unwrap();
     node.until("online again", &Request::ResourceStatus { resource: None }, |r| {
         matches!(r, Reply::Resources { resources } if resources[0].state == ResourceState::Online)
     });
-    let events = Client::connect(&socket(node.dir.path()), PATIENCE).unwrap();
+    let events = Client::connect(&socket(node.dir.path()), TIMEOUT).unwrap();
     let texts: Vec<_> = events.events(0, false).unwrap().map(|e| e.unwrap().event.text).collect();
     let blamed = texts.iter().any(|t| t.contains("app") && t.to_lowercase().contains("alive"));
     assert!(blamed, "nobody is blamed: {texts:#?}");
@@ -298,7 +298,7 @@ fn a_dead_monitor_is_blamed_and_its_resources_are_restored() {
     // The guard ends everything by itself: this instance is over.
     let why = "the lease has expired".to_owned();
     let said = GuardEvent::Terminated { me: node.me, why, left: Vec::new() };
-    node.guard.send(&said, PATIENCE).unwrap();
+    node.guard.send(&said, TIMEOUT).unwrap();
     assert_eq!(node.ended().code(), Some(75));
 }
 
@@ -316,7 +316,7 @@ fn a_leave_that_finds_no_guard_is_over_all_the_same() {
     prepare(dir.path());
     let mut service = spawn(dir.path());
     // No guard listens; the service says so and waits.
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !dir.path().join("state/record").exists() {
         assert!(Instant::now() < deadline, "the service does not start");
         std::thread::sleep(Duration::from_millis(10));
@@ -336,8 +336,8 @@ fn a_guard_that_refuses_is_asked_again() {
         let guard = GuardEnd::from_fd(listener.accept().unwrap().0).unwrap();
         assert!(matches!(command(&guard), GuardCommand::Attach { .. }));
         let why = "leftovers of a former life".into();
-        guard.send(&GuardEvent::Refused { why }, PATIENCE).unwrap();
-        assert!(matches!(guard.recv(Some(PATIENCE)), Err(RpcError::Closed)));
+        guard.send(&GuardEvent::Refused { why }, TIMEOUT).unwrap();
+        assert!(matches!(guard.recv(Some(TIMEOUT)), Err(RpcError::Closed)));
     }
     service.kill().unwrap();
     service.wait().unwrap();

@@ -140,8 +140,8 @@ fn run(
 
 /// The next step. The thread parks instead of sleeping at the channel, which would first give up the
 /// processor several times, and would wake it while the lock is held that it takes first.
-fn next(queue: &Steps, patience: Duration) -> Result<Step, RecvTimeoutError> {
-    let until = Instant::now() + patience;
+fn next(queue: &Steps, timeout: Duration) -> Result<Step, RecvTimeoutError> {
+    let until = Instant::now() + timeout;
     loop {
         match queue.try_recv() {
             Ok(step) => return Ok(step),

@@ -149,7 +149,7 @@ fn below_root(slice: &str, unit: &str) -> String {
 ///
 /// # Errors
 /// `ask` fails in time, or `wait` refuses.
-pub fn patiently<T>(
+pub fn with_retries<T>(
     wait: &dyn Fn(Duration) -> Result<(), Fault>,
     mut ask: impl FnMut() -> Result<T, Fault>,
 ) -> Result<T, Fault> {
@@ -231,7 +231,7 @@ impl Unit {
             while pending::is_pending(&self.name) {
                 pause()?;
             }
-            let state = patiently(wait, || self.state())?;
+            let state = with_retries(wait, || self.state())?;
             let is_changing = matches!(&*state.active, "activating" | "deactivating");
             if !state.busy && (!is_changing || state.is_stopped() || state.awaits_restart()) {
                 return Ok(state);

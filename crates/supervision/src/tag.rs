@@ -24,7 +24,7 @@ const OF_UNITS: Range<u64> = 50_001..60_000;
 const OF_PROGRAMS: Range<u64> = 60_001..100_000;
 
 /// How long processes that have left a unit get to end after SIGTERM. systemd does not stop them.
-pub const ESCAPEE_PATIENCE: Duration = Duration::from_secs(30);
+pub const ESCAPEE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// podman starts these for its first container, and they serve all later ones.
 const SHARED_PROGRAM: &str = "aardvark-dns";

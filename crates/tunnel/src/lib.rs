@@ -60,7 +60,7 @@ pub struct Tunnel {
 }
 
 impl Tunnel {
-    /// Other nodes reach `server` through `listeners`. A connection ends after `patience` without a sign of
+    /// Other nodes reach `server` through `listeners`. A connection ends after `timeout` without a sign of
     /// the other machine.
     ///
     /// # Errors
@@ -69,14 +69,14 @@ impl Tunnel {
         identity: Identity,
         listeners: Vec<TcpListener>,
         server: SocketAddr,
-        patience: Duration,
+        timeout: Duration,
     ) -> io::Result<Self> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let (calls, callers) = mpsc::sync_channel(1);
         let relay = Arc::new(Relay {
             identity,
             server,
-            patience,
+            timeout,
             certificates: watch::Sender::default(),
             routes: watch::Sender::default(),
             calls,

@@ -36,7 +36,7 @@ const PROBES: u32 = 4;
 pub(crate) struct Relay {
     pub(crate) identity: Identity,
     pub(crate) server: SocketAddr,
-    pub(crate) patience: Duration,
+    pub(crate) timeout: Duration,
     pub(crate) certificates: watch::Sender<BTreeMap<NodeId, String>>,
     pub(crate) routes: watch::Sender<BTreeMap<NodeId, SocketAddr>>,
     pub(crate) calls: mpsc::SyncSender<std::os::unix::net::UnixStream>,
@@ -115,7 +115,7 @@ impl Relay {
         let stream = connected.with_context(|| format!("{address} does not answer"))?;
         let stream = stream.with_context(|| address.to_string())?;
         // Not at the other end, whose server may send to a client that reads slowly.
-        SockRef::from(&stream).set_tcp_user_timeout(Some(self.patience))?;
+        SockRef::from(&stream).set_tcp_user_timeout(Some(self.timeout))?;
         let connector = TlsConnector::from(self.identity.client(&certificate)?);
         let handshake = connector.connect(NAME.try_into()?, self.tune(stream)?);
         let mut far = timeout(HANDSHAKE, handshake).await??;
@@ -165,7 +165,7 @@ impl Relay {
     /// The programs at both ends see only the loopback interface, where a lost machine does not show.
     /// Without a buffer, TLS reads 4 KiB at a time.
     fn tune(&self, stream: TcpStream) -> io::Result<BufReader<TcpStream>> {
-        let pause = self.patience / (PROBES + 1);
+        let pause = self.timeout / (PROBES + 1);
         let probes = TcpKeepalive::new().with_time(pause).with_interval(pause).with_retries(PROBES);
         SockRef::from(&stream).set_tcp_keepalive(&probes)?;
         stream.set_nodelay(true)?;

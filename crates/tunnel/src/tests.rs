@@ -24,8 +24,8 @@ fn end(number: u8) -> End {
     let address = listener.local_addr().unwrap();
     let server = free();
     let identity = Identity::new().unwrap();
-    let patience = Duration::from_secs(60);
-    let tunnel = Tunnel::start(identity, vec![listener], server.local_addr().unwrap(), patience);
+    let timeout = Duration::from_secs(60);
+    let tunnel = Tunnel::start(identity, vec![listener], server.local_addr().unwrap(), timeout);
     End { node: NodeId::new(number).unwrap(), tunnel: tunnel.unwrap(), address, server }
 }
 

@@ -26,7 +26,7 @@ pub enum PeerMessage {
         /// The forces that the coordinator's own view descends from, its ballot's included.
         forces: Vec<Force>,
         /// So often the usual time of an attempt is doubled: who promises waits as long for the coordinator.
-        patience: u8,
+        doublings: u8,
         cause: Option<EventId>,
     },
     Promise(Box<Promise>),

@@ -73,11 +73,11 @@ pub fn is_on_this_machine() -> bool {
 }
 
 /// Connects to the witness, and agrees on keys with it. Only the connection that wins opens a session.
-fn reach(line: &Line, key: Key, patience: Duration) -> io::Result<Option<Link>> {
+fn reach(line: &Line, key: Key, timeout: Duration) -> io::Result<Option<Link>> {
     let last = seen::with(key, |seen| seen.address);
     let secret = line.secret.clone();
     let greet = move |stream, left| Link::call(stream, &secret, left);
-    let (link, address) = dial((&line.host, line.port), last, patience, greet)?;
+    let (link, address) = dial((&line.host, line.port), last, timeout, greet)?;
     if link.is_some() {
         seen::with(key, |seen| seen.address = Some(address));
     }
@@ -85,8 +85,8 @@ fn reach(line: &Line, key: Key, patience: Duration) -> io::Result<Option<Link>> 
 }
 
 /// Agrees on keys with the witness over a connection that it has made.
-fn receive_call(line: &Line, key: Key, patience: Duration) -> io::Result<Option<Link>> {
-    let end = Instant::now() + patience;
+fn receive_call(line: &Line, key: Key, timeout: Duration) -> io::Result<Option<Link>> {
+    let end = Instant::now() + timeout;
     let left = || end.saturating_duration_since(Instant::now());
     loop {
         let stream = incoming::accept(line.port, key.0, left())?;
@@ -104,16 +104,16 @@ impl Session {
     ///
     /// # Errors
     /// The witness cannot be reached in time, or must not be used.
-    pub fn open(line: &Line, caller: &Caller, patience: Duration) -> Result<Self, Failure> {
-        let end = Instant::now() + patience;
+    pub fn open(line: &Line, caller: &Caller, timeout: Duration) -> Result<Self, Failure> {
+        let end = Instant::now() + timeout;
         let left = || end.saturating_duration_since(Instant::now());
         let lost = |e: io::Error| Failure::Unreachable(e.to_string());
         let Caller { cluster, node, purpose } = *caller;
         let key = (token_name(&line.secret), node);
         let link = if line.calls() {
-            receive_call(line, key, patience / 2)
+            receive_call(line, key, timeout / 2)
         } else {
-            reach(line, key, patience)
+            reach(line, key, timeout)
         };
         let mut link = link.map_err(lost)?.ok_or_else(|| {
             Failure::Refused(
@@ -144,7 +144,7 @@ impl Session {
     }
 
     /// Makes a request and waits for its answer. After [`Said::Nothing`] the next call is [`Self::wait`].
-    pub fn ask(&mut self, mut request: Request, patience: Duration) -> Said {
+    pub fn ask(&mut self, mut request: Request, timeout: Duration) -> Said {
         let ahead = self.ahead.take();
         let wrote = std::mem::take(&mut self.wrote);
         self.blank &= !matches!(request, Request::Write { .. });
@@ -169,22 +169,22 @@ impl Session {
             }
             _ => {}
         }
-        match self.link.send(&request.to_bytes(), patience) {
-            Ok(()) => self.hear(patience),
+        match self.link.send(&request.to_bytes(), timeout) {
+            Ok(()) => self.hear(timeout),
             Err(e) => Said::Over(e.to_string()),
         }
     }
 
     /// Waits for the late answer of the request under way.
-    pub fn wait(&mut self, patience: Duration) -> Said {
-        let said = self.hear(patience);
+    pub fn wait(&mut self, timeout: Duration) -> Said {
+        let said = self.hear(timeout);
         // Nobody reads next what the write brought along.
         self.ahead = None;
         said
     }
 
-    fn hear(&mut self, patience: Duration) -> Said {
-        let bytes = match self.link.receive(patience) {
+    fn hear(&mut self, timeout: Duration) -> Said {
+        let bytes = match self.link.receive(timeout) {
             Ok(Some(bytes)) => bytes,
             Ok(None) => return Said::Nothing,
             Err(e) => return Said::Over(e.to_string()),

@@ -15,7 +15,7 @@ use crate::server::Shared;
 
 /// Longest request.
 const REQUEST_BYTES_MAX: u64 = 16 << 10;
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Answers one after the other, for ever.
 pub(crate) fn serve(shared: &Arc<Shared>, socket: &UnixListener) {
@@ -27,8 +27,8 @@ pub(crate) fn serve(shared: &Arc<Shared>, socket: &UnixListener) {
 }
 
 fn answer(shared: &Arc<Shared>, mut stream: UnixStream) -> io::Result<()> {
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.set_write_timeout(Some(TIMEOUT))?;
     let mut text = String::new();
     (&stream).take(REQUEST_BYTES_MAX).read_to_string(&mut text)?;
     let words: Vec<&str> = text.lines().collect();
@@ -76,7 +76,7 @@ pub fn ask(socket: &Path, words: &[&str]) -> Result<String, String> {
     };
     let talk = || -> io::Result<String> {
         let mut stream = UnixStream::connect(socket)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         stream.write_all(words.join("\n").as_bytes())?;
         stream.shutdown(Shutdown::Write)?;
         let mut said = String::new();

@@ -43,18 +43,18 @@ static ANSWERED: Condvar = Condvar::new();
 pub(crate) fn dial<T: Send + 'static>(
     (host, port): (&str, u16),
     last: Option<IpAddr>,
-    patience: Duration,
+    timeout: Duration,
     greet: impl Fn(TcpStream, Duration) -> io::Result<T> + Clone + Send + 'static,
 ) -> io::Result<(T, IpAddr)> {
-    let end = Instant::now() + patience;
-    let found = addresses(host, last, patience / 3)?;
+    let end = Instant::now() + timeout;
+    let found = addresses(host, last, timeout / 3)?;
     let found: Vec<SocketAddr> = found.into_iter().map(|ip| SocketAddr::new(ip, port)).collect();
     race(&found, end, greet)
 }
 
 /// The addresses of a host, `last` first. A name may have no answer for a long time, such as when a
 /// site comes back from a power cut: then its former addresses are as good.
-fn addresses(host: &str, last: Option<IpAddr>, patience: Duration) -> io::Result<Vec<IpAddr>> {
+fn addresses(host: &str, last: Option<IpAddr>, timeout: Duration) -> io::Result<Vec<IpAddr>> {
     if let Ok(address) = host.parse() {
         return Ok(vec![address]);
     }
@@ -66,7 +66,7 @@ fn addresses(host: &str, last: Option<IpAddr>, patience: Duration) -> io::Result
         name.asking = true;
     }
     let known = last.is_some() || !name.found.is_empty();
-    let wait = if known { LOOKUP.min(patience) } else { patience };
+    let wait = if known { LOOKUP.min(timeout) } else { timeout };
     let waited = ANSWERED.wait_timeout_while(names, wait, |names| names[host].asking);
     let (names, _) = waited.unwrap_or_else(PoisonError::into_inner);
     let mut found = names[host].found.clone();
@@ -138,8 +138,8 @@ fn race<T: Send + 'static>(
     Err(silent.first().map_or(failure, timed_out))
 }
 
-fn connect(address: SocketAddr, patience: Duration) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect_timeout(&address, patience.max(Duration::from_millis(1)))?;
+fn connect(address: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect_timeout(&address, timeout.max(Duration::from_millis(1)))?;
     // A request is one small message, and its answer is waited for.
     stream.set_nodelay(true)?;
     Ok(stream)
@@ -152,12 +152,12 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(20);
+    const TIMEOUT: Duration = Duration::from_secs(20);
 
     /// A handshake of one byte, which the server sends.
-    fn greet(mut stream: TcpStream, patience: Duration) -> io::Result<u8> {
+    fn greet(mut stream: TcpStream, timeout: Duration) -> io::Result<u8> {
         let mut byte = [0];
-        stream.set_read_timeout(Some(patience))?;
+        stream.set_read_timeout(Some(timeout))?;
         stream.read_exact(&mut byte).map(|()| byte[0])
     }
 
@@ -178,26 +178,26 @@ mod tests {
         let silent = TcpListener::bind("127.0.0.1:0").unwrap();
         let refusing = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let all = [silent.local_addr().unwrap(), refusing, server(0, 7)];
-        assert_eq!(race(&all, Instant::now() + PATIENCE, greet).unwrap().0, 7);
+        assert_eq!(race(&all, Instant::now() + TIMEOUT, greet).unwrap().0, 7);
         let why = race(&all[..1], Instant::now() + STAGGER, greet).unwrap_err().to_string();
         assert!(why.contains(&all[0].to_string()), "{why}");
     }
 
     #[test]
     fn a_silent_connection_is_followed_by_another() {
-        assert_eq!(race(&[server(1, 7)], Instant::now() + PATIENCE, greet).unwrap().0, 7);
+        assert_eq!(race(&[server(1, 7)], Instant::now() + TIMEOUT, greet).unwrap().0, 7);
     }
 
     #[test]
     fn a_host_whose_name_has_no_answer_is_looked_for_where_it_was() {
         // A label has at most 63 characters: no name server is asked for this one.
         let (nowhere, port) = ("x".repeat(64), server(0, 7).port());
-        let why = dial((&nowhere, port), None, PATIENCE, greet).unwrap_err().to_string();
+        let why = dial((&nowhere, port), None, TIMEOUT, greet).unwrap_err().to_string();
         assert!(why.contains("cannot be found"), "{why}");
         let last = IpAddr::from([127, 0, 0, 1]);
-        assert_eq!(dial((&nowhere, port), Some(last), PATIENCE, greet).unwrap(), (7, last));
+        assert_eq!(dial((&nowhere, port), Some(last), TIMEOUT, greet).unwrap(), (7, last));
         // An answer that came too late for one attempt serves the next.
         lock(&NAMES).get_mut(&nowhere).unwrap().found = vec![last];
-        assert_eq!(addresses(&nowhere, None, PATIENCE).unwrap(), [last]);
+        assert_eq!(addresses(&nowhere, None, TIMEOUT).unwrap(), [last]);
     }
 }

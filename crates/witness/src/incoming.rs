@@ -101,8 +101,8 @@ impl Port {
     }
 
     /// The newest connection of a witness: older ones may be dead without a sign.
-    fn take(&self, token: TokenName, patience: Duration) -> Option<TcpStream> {
-        let end = Instant::now() + patience;
+    fn take(&self, token: TokenName, timeout: Duration) -> Option<TcpStream> {
+        let end = Instant::now() + timeout;
         let mut waiting = lock(&self.waiting);
         loop {
             waiting.retain(|stream| heard(stream) != Word::Nonsense);
@@ -119,15 +119,15 @@ impl Port {
 }
 
 /// Says whose connection this is.
-pub(crate) fn announce(stream: &TcpStream, token: TokenName, patience: Duration) -> io::Result<()> {
-    write_all(stream, &[MAGIC, token].concat(), Instant::now() + patience)
+pub(crate) fn announce(stream: &TcpStream, token: TokenName, timeout: Duration) -> io::Result<()> {
+    write_all(stream, &[MAGIC, token].concat(), Instant::now() + timeout)
 }
 
 /// Waits for a connection of the witness with this line.
-pub(crate) fn accept(port: u16, token: TokenName, patience: Duration) -> io::Result<TcpStream> {
+pub(crate) fn accept(port: u16, token: TokenName, timeout: Duration) -> io::Result<TcpStream> {
     let open = listen(port)
         .map_err(|e| io::Error::new(e.kind(), format!("cannot listen on TCP port {port}: {e}")))?;
-    let mut stream = open.take(token, patience).ok_or_else(|| {
+    let mut stream = open.take(token, timeout).ok_or_else(|| {
         io::Error::other(format!("it has not connected to this node on TCP port {port}"))
     })?;
     stream.set_nonblocking(false)?;

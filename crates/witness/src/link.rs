@@ -97,9 +97,9 @@ impl Link {
     pub(crate) fn call(
         stream: TcpStream,
         secret: &TokenSecret,
-        patience: Duration,
+        timeout: Duration,
     ) -> io::Result<Option<Self>> {
-        let end = Instant::now() + patience;
+        let end = Instant::now() + timeout;
         let caller = caller(End::Guest, secret)?;
         let greeting = caller.greeting();
         let first = [&MAGIC[..], &token_name(secret), &greeting].concat();
@@ -117,10 +117,10 @@ impl Link {
     /// The server's side. `find`: whose line it is, with its secret. None: nobody's.
     pub(crate) fn answer<T>(
         stream: TcpStream,
-        patience: Duration,
+        timeout: Duration,
         find: impl FnOnce(TokenName) -> Option<(T, TokenSecret)>,
     ) -> io::Result<Option<(T, Self)>> {
-        let end = Instant::now() + patience;
+        let end = Instant::now() + timeout;
         let magic: [u8; 8] = read(&stream, end)?;
         if magic != MAGIC {
             return Err(wrong("no node speaks there"));
@@ -138,17 +138,17 @@ impl Link {
     }
 
     /// Sends a message. After an error the conversation is over.
-    pub(crate) fn send(&mut self, message: &[u8], patience: Duration) -> io::Result<()> {
+    pub(crate) fn send(&mut self, message: &[u8], timeout: Duration) -> io::Result<()> {
         let sealed = self.channel.seal(message);
         let length = u32::try_from(sealed.len()).map_err(io::Error::other)?;
         let bytes = [&length.to_le_bytes(), sealed.as_slice()].concat();
-        write_all(&self.stream, &bytes, Instant::now() + patience)
+        write_all(&self.stream, &bytes, Instant::now() + timeout)
     }
 
     /// The next message, if it arrives in time; what has arrived of a later one is kept. After an error the
     /// conversation is over.
-    pub(crate) fn receive(&mut self, patience: Duration) -> io::Result<Option<Zeroizing<Vec<u8>>>> {
-        let end = Instant::now() + patience;
+    pub(crate) fn receive(&mut self, timeout: Duration) -> io::Result<Option<Zeroizing<Vec<u8>>>> {
+        let end = Instant::now() + timeout;
         loop {
             if let Some(message) = self.next()? {
                 return Ok(Some(message));
@@ -191,7 +191,7 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(20);
+    const TIMEOUT: Duration = Duration::from_secs(20);
 
     type Ends = (io::Result<Option<Link>>, io::Result<Option<((), Link)>>);
 
@@ -201,11 +201,11 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let node = thread::spawn(move || {
             let stream = TcpStream::connect(address).unwrap();
-            Link::call(stream, &Zeroizing::new([secret; 16]), PATIENCE)
+            Link::call(stream, &Zeroizing::new([secret; 16]), TIMEOUT)
         });
         let secret = Zeroizing::new([7; 16]);
         let find = |name| (name == token_name(&secret)).then(|| ((), secret.clone()));
-        let server = Link::answer(listener.accept().unwrap().0, PATIENCE, find);
+        let server = Link::answer(listener.accept().unwrap().0, TIMEOUT, find);
         (node.join().unwrap(), server)
     }
 
@@ -215,12 +215,12 @@ mod tests {
         let (mut node, (_, mut server)) = (node.unwrap().unwrap(), server.unwrap().unwrap());
         assert!(server.receive(Duration::from_millis(1)).unwrap().is_none());
         let long = vec![5; 100_000];
-        node.send(b"first", PATIENCE).unwrap();
-        node.send(&long, PATIENCE).unwrap();
-        assert_eq!(server.receive(PATIENCE).unwrap().unwrap().as_slice(), b"first");
-        assert_eq!(*server.receive(PATIENCE).unwrap().unwrap(), long);
+        node.send(b"first", TIMEOUT).unwrap();
+        node.send(&long, TIMEOUT).unwrap();
+        assert_eq!(server.receive(TIMEOUT).unwrap().unwrap().as_slice(), b"first");
+        assert_eq!(*server.receive(TIMEOUT).unwrap().unwrap(), long);
         drop(node);
-        server.receive(PATIENCE).unwrap_err();
+        server.receive(TIMEOUT).unwrap_err();
     }
 
     #[test]
@@ -229,10 +229,10 @@ mod tests {
         assert!(node.unwrap().is_none() && server.unwrap().is_none());
         let (node, server) = pair(7);
         let (mut node, (_, mut server)) = (node.unwrap().unwrap(), server.unwrap().unwrap());
-        write_all(&node.stream, &[0xff; 8], Instant::now() + PATIENCE).unwrap();
-        server.receive(PATIENCE).unwrap_err();
-        write_all(&server.stream, &[20, 0, 0, 0], Instant::now() + PATIENCE).unwrap();
-        write_all(&server.stream, &[1; 20], Instant::now() + PATIENCE).unwrap();
-        node.receive(PATIENCE).unwrap_err();
+        write_all(&node.stream, &[0xff; 8], Instant::now() + TIMEOUT).unwrap();
+        server.receive(TIMEOUT).unwrap_err();
+        write_all(&server.stream, &[20, 0, 0, 0], Instant::now() + TIMEOUT).unwrap();
+        write_all(&server.stream, &[1; 20], Instant::now() + TIMEOUT).unwrap();
+        node.receive(TIMEOUT).unwrap_err();
     }
 }

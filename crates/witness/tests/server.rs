@@ -14,7 +14,7 @@ use wolfpack_witness::server::{Server, Settings};
 use wolfpack_witness::wire::{Answer, Request, Span};
 use wolfpack_witness::{BLOCK, control};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn start(directory: &Path) -> Server {
     let (listen, control) = (Some(([127, 0, 0, 1], 0).into()), Some(socket(directory)));
@@ -40,7 +40,7 @@ fn caller(cluster: u128, node: u8) -> Caller {
 }
 
 fn open(line: &Line, node: u8) -> Result<Session, Failure> {
-    Session::open(line, &caller(7, node), PATIENCE)
+    Session::open(line, &caller(7, node), TIMEOUT)
 }
 
 /// After a restart the new server has another port.
@@ -50,7 +50,7 @@ fn moved(line: &Line, server: &Server) -> Line {
 
 fn write(session: &mut Session, first: u64, byte: u8) -> Said {
     let data = vec![byte; BLOCK];
-    session.ask(Request::Write { first, data, then: None }, PATIENCE)
+    session.ask(Request::Write { first, data, then: None }, TIMEOUT)
 }
 
 fn written(session: &mut Session, first: u64, byte: u8) {
@@ -59,7 +59,7 @@ fn written(session: &mut Session, first: u64, byte: u8) {
 }
 
 fn read(session: &mut Session, first: u64) -> u8 {
-    match session.ask(Request::Read(Span { first, blocks: 1 }), PATIENCE) {
+    match session.ask(Request::Read(Span { first, blocks: 1 }), TIMEOUT) {
         Said::Answer(Answer::Done { data, .. }) if data.len() == BLOCK => data[0],
         other => panic!("{other:?}"),
     }
@@ -99,7 +99,7 @@ fn a_line_is_good_for_one_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let (server, line) = invited(dir.path());
     written(&mut open(&line, 1).unwrap(), 0, 1);
-    let other = Session::open(&line, &caller(8, 1), PATIENCE);
+    let other = Session::open(&line, &caller(8, 1), TIMEOUT);
     assert!(refused(other).contains("another cluster"));
     let unknown = Line { secret: [9; 16].into(), ..line.clone() };
     assert!(refused(open(&unknown, 1)).contains("does not know this line"));
@@ -116,7 +116,7 @@ fn a_line_is_good_for_one_cluster() {
 fn of_two_clusters_with_one_line_the_first_that_writes_has_it() {
     let dir = tempfile::tempdir().unwrap();
     let (_server, line) = invited(dir.path());
-    let mut other = Session::open(&line, &caller(8, 1), PATIENCE).unwrap();
+    let mut other = Session::open(&line, &caller(8, 1), TIMEOUT).unwrap();
     written(&mut open(&line, 2).unwrap(), 0, 1);
     let late = write(&mut other, 0, 2);
     assert!(matches!(late, Said::Over(_)), "{late:?}");
@@ -127,7 +127,7 @@ fn of_two_clusters_with_one_line_the_first_that_writes_has_it() {
 fn a_cluster_has_its_share_of_sessions_and_no_more() {
     let dir = tempfile::tempdir().unwrap();
     let (_server, line) = invited(dir.path());
-    let open = |purpose| Session::open(&line, &Caller { purpose, ..caller(7, 1) }, PATIENCE);
+    let open = |purpose| Session::open(&line, &Caller { purpose, ..caller(7, 1) }, TIMEOUT);
     let mut sessions: Vec<Session> = (0..64).map(|purpose| open(purpose).unwrap()).collect();
     assert!(refused(open(64)).contains("too many"));
     // Who comes back has its place.
@@ -162,7 +162,7 @@ fn a_witness_calls_again_when_its_connection_falls_silent() {
     let server = start(dir.path());
     let node = TcpListener::bind("127.0.0.1:0").unwrap();
     // It limits `accept`. The kernel's usual keepalive would not end the connection in this time.
-    SockRef::from(&node).set_read_timeout(Some(PATIENCE / 2)).unwrap();
+    SockRef::from(&node).set_read_timeout(Some(TIMEOUT / 2)).unwrap();
     server.invite("shop", 100, vec![node.local_addr().unwrap().to_string()]).unwrap();
     let (mut first, _) = node.accept().unwrap();
     first.read_exact(&mut [0; 16]).unwrap();
@@ -246,7 +246,7 @@ fn strangers_are_closed_and_disturb_nobody() {
         (0..20).map(|_| TcpStream::connect(server.address()).unwrap()).collect();
     for noise in [&b"GET / HTTP/1.1\r\nHost: box\r\n\r\n"[..], b"WPWITN\0\x02", &[0xff; 200]] {
         let mut stream = TcpStream::connect(server.address()).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         // It may be closed before all was said.
         let _ = stream.write_all(noise);
         let end = stream.read(&mut [0; 16]);

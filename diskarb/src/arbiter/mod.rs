@@ -35,9 +35,9 @@ use reserve::Reserve;
 const TRIES: u8 = 6;
 
 /// A disk that is held may say "not now" for so long. Linux gives a request up after the same time.
-pub const PATIENCE: Duration = Duration::from_secs(180);
+pub const TIMEOUT: Duration = Duration::from_secs(180);
 /// The same for a disk that is being taken: it outlasts a failover of the array's controllers.
-const PATIENCE_TO_TAKE: Duration = Duration::from_secs(40);
+const TIMEOUT_TO_TAKE: Duration = Duration::from_secs(40);
 
 /// So often a disk without exclusion is asked whether it is ready: a target ends a session that does not
 /// answer its pings (NOP-In), and a session in userspace answers them only while it is served.
@@ -427,10 +427,10 @@ impl Common {
     fn unknown(&mut self, now: Instant, why: &str) {
         let (since, first) =
             self.unknown_since.get_or_insert_with(|| (now, why.to_owned())).clone();
-        if self.state == State::Taking && now.since(since) > PATIENCE_TO_TAKE {
+        if self.state == State::Taking && now.since(since) > TIMEOUT_TO_TAKE {
             self.fail(Failure::Io { what: "taking the disk", why: first });
-        } else if now.since(since) > PATIENCE {
-            self.lose(format!("it has not answered for {} s ({first})", PATIENCE.as_secs()));
+        } else if now.since(since) > TIMEOUT {
+            self.lose(format!("it has not answered for {} s ({first})", TIMEOUT.as_secs()));
         } else {
             self.next = Some(now + self.claim.times.reserve_renew);
         }

@@ -10,7 +10,7 @@ use wolfpack_types::disks::PrKey;
 use wolfpack_types::register::{ChallengeStage, Exclusion};
 
 use super::rig::{Rig, instance, key};
-use super::{Event, Failure, Holder, Input, PATIENCE};
+use super::{Event, Failure, Holder, Input, TIMEOUT};
 
 const LONG: Duration = Duration::from_secs(20);
 
@@ -175,7 +175,7 @@ fn a_path_that_is_gone_for_a_while_costs_nothing_and_for_long_the_disk() {
     rig.pass(Duration::from_secs(3));
     assert!(rig.held(a));
     rig.unit.faults.extend(vec![lost; 4000]);
-    rig.pass(PATIENCE + LONG);
+    rig.pass(TIMEOUT + LONG);
     let Some(Event::Lost { why }) = rig.last(a) else { panic!() };
     assert!(why.contains("no path"), "{why}");
 }
@@ -222,7 +222,7 @@ fn without_exclusion_the_disk_is_asked_and_one_slow_answer_costs_nothing() {
     rig.pass(LONG);
     assert!(rig.held(a) && rig.unit.faults.is_empty());
     rig.unit.faults.extend(vec![DiskOutcome::Timeout; 4000]);
-    rig.pass(PATIENCE + LONG);
+    rig.pass(TIMEOUT + LONG);
     assert!(matches!(rig.last(a), Some(Event::Lost { .. })), "{:?}", rig.last(a));
 }
 

@@ -14,7 +14,7 @@ use wolfpack_types::disk::{DiskOp, DiskOutcome};
 use wolfpack_types::register::Exclusion;
 use wolfpack_types::{Incarnation, NodeId, NodeInc, Times};
 
-use crate::fixture::{CLUSTER, PATIENCE, Target, available, naming, until};
+use crate::fixture::{CLUSTER, TIMEOUT, Target, available, naming, until};
 
 fn take(name: &str, node: u8) -> Result<(DataDisk, Receiver<DataEvent>), TakeError> {
     let (sender, events) = unbounded();
@@ -55,7 +55,7 @@ fn a_new_owner_takes_the_disk_at_once_and_the_former_one_is_told_and_writes_noth
     let (b, _) = take_from_a_living_one(&name, 2);
     // The stale owner's next write, whenever it comes, does not reach the disk.
     assert!(a.handle().write(1000, b"stale!".to_vec()).is_err());
-    let DataEvent::Lost { why } = a_events.recv_timeout(PATIENCE).unwrap();
+    let DataEvent::Lost { why } = a_events.recv_timeout(TIMEOUT).unwrap();
     assert!(why.contains("another initiator"), "{why}");
     assert!(!a.still_held() && b.still_held());
     assert_eq!(a.handle().write(0, vec![1]), Err(IoError::NotHeld));
@@ -78,7 +78,7 @@ fn an_idle_owner_learns_of_its_loss_by_its_defence() {
     let name = target.unit(4);
     let (a, events) = take(&name, 1).unwrap();
     let (_b, _) = take_from_a_living_one(&name, 2);
-    let DataEvent::Lost { .. } = events.recv_timeout(PATIENCE).unwrap();
+    let DataEvent::Lost { .. } = events.recv_timeout(TIMEOUT).unwrap();
     assert!(!a.still_held());
 }
 
@@ -98,7 +98,7 @@ fn a_living_holder_that_is_no_former_owner_wins_and_a_dead_one_loses() {
     drop(a);
     // A session that holds it and does not defend.
     let mut dead = open(&name, &naming(3, Purpose::Data)).unwrap();
-    assert!(matches!(dead.execute(&DiskOp::Reserve, PATIENCE), DiskOutcome::Good(_)));
+    assert!(matches!(dead.execute(&DiskOp::Reserve, TIMEOUT), DiskOutcome::Good(_)));
     let (b, _) = challenge(&name, 2).unwrap();
     assert_eq!(b.handle().read(590, 10).unwrap(), vec![9; 10]);
 }
@@ -133,7 +133,7 @@ fn a_foreign_reset_and_a_lost_session_are_survived() {
     let (a, events) = take(&name, 1).unwrap();
     let mut stranger = open(&name, &naming(9, Purpose::Admin)).unwrap();
     for round in 0..20u8 {
-        assert!(matches!(stranger.execute(&DiskOp::LunReset, PATIENCE), DiskOutcome::Good(_)));
+        assert!(matches!(stranger.execute(&DiskOp::LunReset, TIMEOUT), DiskOutcome::Good(_)));
         a.handle().write(5, vec![round; 3000]).unwrap();
         assert_eq!(a.handle().read(5, 3000).unwrap(), vec![round; 3000]);
     }
@@ -142,10 +142,10 @@ fn a_foreign_reset_and_a_lost_session_are_survived() {
     assert_eq!(a.handle().read(5, 3000).unwrap(), vec![19; 3000]);
     assert_eq!(events.try_recv(), Err(TryRecvError::Empty));
     stranger.reconnect().unwrap();
-    assert_eq!(stranger.execute(&DiskOp::Reserve, PATIENCE), DiskOutcome::Conflict);
+    assert_eq!(stranger.execute(&DiskOp::Reserve, TIMEOUT), DiskOutcome::Conflict);
     // Released: another needs no reset.
     a.release();
-    assert!(matches!(stranger.execute(&DiskOp::Reserve, PATIENCE), DiskOutcome::Good(_)));
+    assert!(matches!(stranger.execute(&DiskOp::Reserve, TIMEOUT), DiskOutcome::Good(_)));
 }
 
 #[test]
@@ -184,7 +184,7 @@ fn a_disk_without_exclusion_answers_the_targets_pings_while_it_is_idle() {
     target.admin(&[&update[..], &["nop_interval", "-v", "1"]].concat());
     let instance = NodeInc::new(NodeId::new(1).unwrap(), Incarnation(1));
     // tgt keeps an answer back until its next ping if the command came right behind an answer to one.
-    let times = Times { command_timeout: PATIENCE, ..Times::FAST };
+    let times = Times { command_timeout: TIMEOUT, ..Times::FAST };
     let (exclusion, holder) = (Exclusion::None, Holder::Former);
     let claim = Claim { cluster: CLUSTER, instance, exclusion, holder, times };
     let naming_a = naming(1, Purpose::Data);
@@ -294,7 +294,7 @@ fn garbage_at_the_socket_harms_nobody() {
     let _export = Export::start(&path, a.handle(), Arc::new(|| true)).unwrap();
     for garbage in [&[0u8; 100][..], &[255; 100], b"\0\0\0\x03IHAVEOPT\0\0\0\x07\xff\xff\xff\xff"] {
         let mut stream = std::os::unix::net::UnixStream::connect(&path).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         stream.write_all(garbage).unwrap();
         // The greeting, then the end; a reset is an end too.
         let mut rest = Vec::new();
@@ -320,7 +320,7 @@ fn a_long_write_is_carried_out_or_refused_and_the_connection_goes_on() {
     let path = dir.path().join("disk");
     let _export = Export::start(&path, a.handle(), Arc::new(|| true)).unwrap();
     let mut stream = std::os::unix::net::UnixStream::connect(&path).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     stream.read_exact(&mut [0; 18]).unwrap();
     // NBD_OPT_EXPORT_NAME, of the only disk; size and flags come back.
     stream.write_all(b"\0\0\0\x03IHAVEOPT\0\0\0\x01\0\0\0\0").unwrap();
@@ -364,7 +364,7 @@ fn whoever_asks_while_the_disk_is_lost_or_released_gets_an_answer() {
             until("another initiator has the disk", || {
                 // The first RESERVE meets the unit attention of the reset.
                 let theft = [DiskOp::LunReset, DiskOp::Reserve, DiskOp::Reserve];
-                matches!(theft.map(|op| thief.execute(&op, PATIENCE))[2], DiskOutcome::Good(_))
+                matches!(theft.map(|op| thief.execute(&op, TIMEOUT))[2], DiskOutcome::Good(_))
             });
         } else {
             a.release();
@@ -389,7 +389,7 @@ fn a_disk_that_became_read_only_is_lost_in_words_by_the_first_write() {
     target.admin(&[&update[..], &["--params", "readonly=1"]].concat());
     a.check().unwrap();
     assert!(a.handle().write(0, b"after!".to_vec()).is_err());
-    let DataEvent::Lost { why } = events.recv_timeout(PATIENCE).unwrap();
+    let DataEvent::Lost { why } = events.recv_timeout(TIMEOUT).unwrap();
     assert!(why.contains("write-protected"), "{why}");
     assert!(!a.still_held());
 }

@@ -11,7 +11,7 @@ use wolfpack_types::{ClusterId, Guid, NodeId};
 pub(crate) const CLUSTER: ClusterId = ClusterId(Guid(0xc0ff_ee00_0000_0000_0000_0000_0000_0001));
 const TARGET: &str = "iqn.2026-11.test:t";
 /// For conditions that always come, on machines however slow.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) struct Target {
     tgtd: Child,
@@ -45,7 +45,7 @@ pub(crate) fn naming(node: u8, purpose: Purpose) -> Naming {
 pub(crate) fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !condition() {
-        assert!(begun.elapsed() < PATIENCE, "never came: {what}");
+        assert!(begun.elapsed() < TIMEOUT, "never came: {what}");
         std::thread::sleep(Duration::from_millis(2));
     }
 }

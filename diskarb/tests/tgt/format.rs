@@ -8,7 +8,7 @@ use wolfpack_diskarb::proof::prove_witness;
 use wolfpack_types::disk::{DiskOp, DiskOutcome};
 use wolfpack_types::{ClusterId, Guid};
 
-use crate::fixture::{CLUSTER, PATIENCE, Target, available, naming};
+use crate::fixture::{CLUSTER, TIMEOUT, Target, available, naming};
 
 fn admin(name: &str, node: u8) -> Device {
     open(name, &naming(node, Purpose::Admin)).unwrap()
@@ -43,7 +43,7 @@ fn foreign_data_is_named_and_kept_unless_told_otherwise() {
     image.write_all_at(b"EFI PART", (128 << 20) - 512).unwrap();
     let err = prepare(&mut *device, CLUSTER, Overwrite::No).unwrap_err();
     assert!(err.to_string().contains("at the end"), "{err}");
-    let kept = device.execute(&DiskOp::Read { lba: 0, blocks: 1 }, PATIENCE);
+    let kept = device.execute(&DiskOp::Read { lba: 0, blocks: 1 }, TIMEOUT);
     assert_eq!(kept, DiskOutcome::Good(vec![0; 512]));
     assert_eq!(prepare(&mut *device, CLUSTER, Overwrite::Yes).unwrap(), Prepared::Written);
 }
@@ -73,7 +73,7 @@ fn a_reserved_disk_is_refused() {
     let mut target = Target::start();
     let name = target.unit(128);
     let mut holder = admin(&name, 2);
-    assert!(matches!(holder.execute(&DiskOp::Reserve, PATIENCE), DiskOutcome::Good(_)));
+    assert!(matches!(holder.execute(&DiskOp::Reserve, TIMEOUT), DiskOutcome::Good(_)));
     let err = prepare(&mut *admin(&name, 1), CLUSTER, Overwrite::Yes).unwrap_err();
     assert!(matches!(err, PrepareError::Reserved { .. }), "{err}");
 }
@@ -88,7 +88,7 @@ fn a_reservation_that_excludes_is_proven_and_leaves_the_unit_free() {
     let me = naming(1, Purpose::Admin);
     prove_witness(&name, me).unwrap();
     let mut holder = admin(&name, 2);
-    assert!(matches!(holder.execute(&DiskOp::Reserve, PATIENCE), DiskOutcome::Good(_)));
+    assert!(matches!(holder.execute(&DiskOp::Reserve, TIMEOUT), DiskOutcome::Good(_)));
     let err = prove_witness(&name, me).unwrap_err();
     assert!(err.to_string().contains("reserved by another initiator"), "{err}");
 }

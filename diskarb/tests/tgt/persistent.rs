@@ -15,7 +15,7 @@ use wolfpack_types::disks::PrKey;
 use wolfpack_types::register::Exclusion;
 use wolfpack_types::{Incarnation, NodeId, NodeInc, Times};
 
-use crate::fixture::{CLUSTER, PATIENCE, Target, available, naming, until};
+use crate::fixture::{CLUSTER, TIMEOUT, Target, available, naming, until};
 
 const LIMIT: Duration = Duration::from_secs(20);
 
@@ -91,7 +91,7 @@ fn others_read_and_do_not_write_and_a_new_owner_takes_it_for_good() {
     assert!(other.identity().id.is_some(), "tgt says who its units are");
     a.lease.store(false, Ordering::Release);
     let b = take(&name, 2, Holder::Former).unwrap();
-    let DataEvent::Lost { why } = a.events.recv_timeout(PATIENCE).unwrap();
+    let DataEvent::Lost { why } = a.events.recv_timeout(TIMEOUT).unwrap();
     let seen = ["node 2", "reserved", "another node has registered"];
     assert!(seen.iter().any(|words| why.contains(words)), "{why}");
     assert!(a.disk.handle().write(0, b"late".to_vec()).is_err());
@@ -156,7 +156,7 @@ fn what_the_target_forgot_is_taken_anew_under_the_lease_and_not_without() {
     a.disk.check().unwrap();
     a.lease.store(false, Ordering::Release);
     forget(&mut other);
-    let DataEvent::Lost { why } = a.events.recv_timeout(PATIENCE).unwrap();
+    let DataEvent::Lost { why } = a.events.recv_timeout(TIMEOUT).unwrap();
     assert!(why.contains("lease"), "{why}");
     assert!(keys(&mut other).keys.is_empty());
 }

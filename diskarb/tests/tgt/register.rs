@@ -24,7 +24,7 @@ use wolfpack_types::{
     Rules, Seq, StoreId, Times, View, VoteTable,
 };
 
-use crate::fixture::{CLUSTER, PATIENCE, Target, available, naming, until};
+use crate::fixture::{CLUSTER, TIMEOUT, Target, available, naming, until};
 
 fn node(n: u8) -> NodeId {
     NodeId::new(n).unwrap()
@@ -99,7 +99,7 @@ impl Node {
 
     /// The next event that answers a command.
     fn next(&mut self) -> Option<RegisterEvent> {
-        match self.notices.recv_timeout(PATIENCE).expect("a notice") {
+        match self.notices.recv_timeout(TIMEOUT).expect("a notice") {
             RegisterNotice::Event(RegisterEvent::Challenge { stage }) => {
                 self.challenges.push(stage);
             }
@@ -353,14 +353,14 @@ fn a_reset_by_a_stranger_is_noticed_and_the_reservation_regained() {
     let v = view(ballot(2, 1), &[a.me]);
     a.form(&v);
     let mut stranger = open(&disk, &naming(9, Purpose::Admin)).unwrap();
-    stranger.execute(&DiskOp::LunReset, PATIENCE);
+    stranger.execute(&DiskOp::LunReset, TIMEOUT);
     // The unit attention is met by the re-RESERVE, which asks again.
     assert!(matches!(a.renew(&v), RegisterEvent::Renewed { .. }));
     // The stranger keeps it without defending it: one challenge, and that renewal does not count.
-    stranger.execute(&DiskOp::LunReset, PATIENCE);
+    stranger.execute(&DiskOp::LunReset, TIMEOUT);
     until("the stranger has it", || {
         matches!(
-            stranger.execute(&DiskOp::Reserve, PATIENCE),
+            stranger.execute(&DiskOp::Reserve, TIMEOUT),
             wolfpack_types::disk::DiskOutcome::Good(_)
         )
     });
@@ -447,7 +447,7 @@ fn an_unreachable_witness_is_said_and_commands_fail() {
     let disk = "iscsi://127.0.0.1:9/iqn.2026-11.test:t/1".to_owned();
     let place = WitnessPlace { cluster: CLUSTER, register: config, disk };
     let thread = RegisterThread::start(Some(place), notify).unwrap();
-    let lost = notices.recv_timeout(PATIENCE).unwrap();
+    let lost = notices.recv_timeout(TIMEOUT).unwrap();
     assert!(
         matches!(&lost, RegisterNotice::DiskLost { why, .. } if why.contains("storage network")),
         "{lost:?}"
@@ -459,7 +459,7 @@ fn an_unreachable_witness_is_said_and_commands_fail() {
         ballot: ballot(2, 1),
         members: members(&[instance(1, 1)]),
     });
-    let RegisterNotice::Event(event) = notices.recv_timeout(PATIENCE).unwrap() else {
+    let RegisterNotice::Event(event) = notices.recv_timeout(TIMEOUT).unwrap() else {
         panic!("an event")
     };
     assert!(matches!(failure(event), RegisterFailure::Io(_)));

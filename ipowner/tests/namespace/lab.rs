@@ -15,7 +15,7 @@ use socket2::{Domain, Socket, Type};
 use wolfpack_ipowner::{Address, IpOwner, Mac};
 
 /// Conditions are waited for this long; a machine under load is slow, not wrong.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 const ECHO_PORT: u16 = 7007;
 
@@ -172,7 +172,7 @@ pub(crate) fn bound(port: u16) -> UdpSocket {
     socket.set_freebind_v4(true).unwrap();
     socket.bind(&SocketAddr::from((IP, port)).into()).unwrap();
     let socket = UdpSocket::from(socket);
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     socket
 }
 
@@ -216,7 +216,7 @@ pub(crate) fn owner() -> IpOwner {
 pub(crate) fn wait(what: &str, mut so: impl FnMut() -> bool) {
     let start = Instant::now();
     while !so() {
-        assert!(start.elapsed() < PATIENCE, "waited in vain until {what}");
+        assert!(start.elapsed() < TIMEOUT, "waited in vain until {what}");
         std::thread::sleep(Duration::from_millis(10));
     }
 }

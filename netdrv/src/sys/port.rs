@@ -184,7 +184,7 @@ mod tests {
     use super::*;
     use crate::sys::errors;
 
-    const PATIENCE: Duration = Duration::from_secs(30);
+    const TIMEOUT: Duration = Duration::from_secs(30);
 
     fn both(test: impl Fn(Port)) {
         for kind in [EventLoop::Uring, EventLoop::Epoll] {
@@ -201,7 +201,7 @@ mod tests {
 
     /// Turns until the closure is satisfied with what has happened.
     fn turn_until(port: &mut Port, mut satisfied: impl FnMut(Happened<'_>) -> bool) {
-        let end = std::time::Instant::now() + PATIENCE;
+        let end = std::time::Instant::now() + TIMEOUT;
         let mut done = false;
         while !done {
             assert!(std::time::Instant::now() < end, "{} never said it", port.name());
@@ -308,7 +308,7 @@ mod tests {
             port.wait(Duration::ZERO).unwrap();
             port.close(token, one.as_fd()).unwrap();
             drop(one);
-            port.settle(PATIENCE).unwrap();
+            port.settle(TIMEOUT).unwrap();
             UdpSocket::bind(at).expect("the address is free");
         });
     }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use clap::Args;
 use wolfpack_lab::clock::wait_for;
-use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE, cluster_address};
+use wolfpack_lab::lab::{Lab, LabOptions, TIMEOUT, cluster_address};
 use wolfpack_lab::netns::Netns;
 use wolfpack_lab::network::Wire;
 use wolfpack_lab::process::Background;
@@ -97,7 +97,7 @@ fn await_answer(lab: &Lab) -> Result<()> {
         stream.write_all(b"GET / HTTP/1.0\r\n\r\n").and_then(|()| stream.read_exact(&mut [0]))
     };
     let client = lab.client_ns.thread("client", move || {
-        wait_for("an answer", PATIENCE, || ask().map_err(|e| e.to_string()))
+        wait_for("an answer", TIMEOUT, || ask().map_err(|e| e.to_string()))
     })?;
     client.join().expect("the client has panicked")?
 }

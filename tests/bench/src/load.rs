@@ -23,7 +23,7 @@ use crate::failover;
 use crate::net::lab::median;
 use crate::policy::{GROUPS, RESOURCES, fill};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const LISTENERS: &str = "1000";
 /// Requests a second of a client without rights, and for how many seconds.
 const FLOOD: (&str, &str) = ("2000", "10");
@@ -73,7 +73,7 @@ impl Api {
         let api = Self { running, url, token, load: programs.join("examples/load") };
         let answers =
             || api.figures(&stage.lab, &["ask", "/v1/login", "1"]).map_err(|e| format!("{e:#}"));
-        wait_for("the API to answer", PATIENCE, answers)?;
+        wait_for("the API to answer", TIMEOUT, answers)?;
         Ok(api)
     }
 

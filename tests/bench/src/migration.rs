@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::{Result, ensure};
 use clap::Args;
 use wolfpack_lab::clock::wait_for;
-use wolfpack_lab::lab::{LabOptions, PATIENCE};
+use wolfpack_lab::lab::{LabOptions, TIMEOUT};
 use wolfpack_lab::libvirt::{Hosts, domain, uri};
 use wolfpack_lab::network::Wire;
 use wolfpack_lab::scenarios::Stage;
@@ -64,7 +64,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         let _ = netns::run("virsh", &["-c", &uri(lab, node), "undefine", "erp"], None);
     }
     // libvirt forgets the former domain a moment after its QEMU has ended.
-    wait_for("a guest outside the cluster", PATIENCE, || {
+    wait_for("a guest outside the cluster", TIMEOUT, || {
         netns::run("virsh", &["-c", &uri(lab, "a"), "create", "/dev/stdin"], Some(&domain(lab)))
             .map_err(|e| e.to_string())
     })?;

@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use wolfpack_lab::clock::wait_for;
-use wolfpack_lab::lab::PATIENCE;
+use wolfpack_lab::lab::TIMEOUT;
 
 use crate::net::lab::{NetLab, median};
 use crate::policy::RESOURCES;
@@ -27,7 +27,7 @@ pub(crate) fn measure(sizes: &[usize]) -> Result<Vec<Value>> {
     let lab = NetLab::new(2)?;
     let cluster = Cluster::start(&lab, 2)?;
     cluster.sh(&lab, START)?;
-    wait_for("pcsd", PATIENCE, || cluster.sh(&lab, ASK).map_err(|e| format!("{e:#}")))?;
+    wait_for("pcsd", TIMEOUT, || cluster.sh(&lab, ASK).map_err(|e| format!("{e:#}")))?;
     let file = lab.dir.join("resources.xml");
     let timed = |groups: usize| -> Result<f64> {
         fs::write(&file, resources(groups))?;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use wolfpack_lab::network::Wire;
-use wolfpack_vmlab::cluster::{PATIENCE, WITNESS, wait_for};
+use wolfpack_vmlab::cluster::{TIMEOUT, WITNESS, wait_for};
 use wolfpack_vmlab::mirror::{power_on, says};
 use wolfpack_vmlab::role_disk::RoleDisk;
 use wolfpack_vmlab::roles::{self, Trial};
@@ -41,7 +41,7 @@ fn a_project_in_use_moves_in() -> Result<()> {
             cluster
                 .lab
                 .machine(node)
-                .run_for(&format!("set -e\n{FUNCTIONS}{script}"), PATIENCE)?
+                .run_for(&format!("set -e\n{FUNCTIONS}{script}"), TIMEOUT)?
                 .ok()
         };
         let address = Wire::Public.address(60);

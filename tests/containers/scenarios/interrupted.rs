@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use wolfpack_vmlab::cluster::{PATIENCE, WITNESS};
+use wolfpack_vmlab::cluster::{TIMEOUT, WITNESS};
 use wolfpack_vmlab::guide::tell;
 use wolfpack_vmlab::mirror::power_on;
 use wolfpack_vmlab::role_disk::RoleDisk;
@@ -32,7 +32,7 @@ fn interrupt(cluster: &mut Cluster, job: &str, step: u64, cuts: bool) -> Result<
         .lab
         .machine("a")
         .sh(&format!("setsid -f sh -c 'wolfpack role {job}; touch /run/over' > /dev/null 2>&1"))?;
-    let paused = wolfpack_lab::clock::wait_for("the step", PATIENCE, || {
+    let paused = wolfpack_lab::clock::wait_for("the step", TIMEOUT, || {
         std::thread::sleep(Duration::from_millis(100));
         let has = |node: &str, file: &str| {
             cluster.lab.machine(node).sh(&format!("test -e /run/{file}")).is_ok()
@@ -51,7 +51,7 @@ fn interrupt(cluster: &mut Cluster, job: &str, step: u64, cuts: bool) -> Result<
         None => {}
     }
     cluster.nodes().try_for_each(|node| node.sh("rm -f /run/pause").map(drop))?;
-    let end = cluster.lab.machine("a").run_for("wolfpack job show 2>&1", PATIENCE)?;
+    let end = cluster.lab.machine("a").run_for("wolfpack job show 2>&1", TIMEOUT)?;
     println!(
         "role {job:.6}, step {step}, {paused:?}: {}",
         end.stdout.lines().next_back().unwrap_or_default()

@@ -5,7 +5,7 @@
 use anyhow::{Context, Result, ensure};
 use wolfpack_lab::clock::now_us;
 use wolfpack_types::VersionRange;
-use wolfpack_vmlab::cluster::{GROUP, PATIENCE, wait_for};
+use wolfpack_vmlab::cluster::{GROUP, TIMEOUT, wait_for};
 use wolfpack_vmlab::scenario::on_cluster;
 use wolfpack_vmlab::{Cluster, ClusterOptions};
 
@@ -320,7 +320,7 @@ fn restore(cluster: &Cluster) -> Result<()> {
     );
     let since = now_us();
     let restored = cluster.lab.machine("a").start(&format!("wolfpack {command} --yes"))?;
-    restored.wait(PATIENCE)?.ok()?;
+    restored.wait(TIMEOUT)?.ok()?;
     cluster.wait_members(&["a"])?;
     cluster.wait_moved("a", since)?;
     begin("b")?;

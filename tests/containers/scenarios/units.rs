@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use wolfpack_lab::clock::now_us;
-use wolfpack_vmlab::cluster::{GROUP, PATIENCE, wait_for};
+use wolfpack_vmlab::cluster::{GROUP, TIMEOUT, wait_for};
 use wolfpack_vmlab::scenario::on_cluster;
 use wolfpack_vmlab::{Cluster, ClusterOptions, Debian};
 
@@ -29,7 +29,7 @@ systemctl is-active new
 [ "$(systemctl show -P MainPID old)" = "$pid" ]
 wolfpack events"#;
     on_cluster("slow-reload", ClusterOptions::containers(), |cluster| {
-        let events = cluster.lab.machine("a").start(STORY)?.wait(PATIENCE)?.ok()?;
+        let events = cluster.lab.machine("a").start(STORY)?.wait(TIMEOUT)?.ok()?;
         ensure!(!events.contains("is failed"), "{events}");
         Ok(())
     })

@@ -6,7 +6,7 @@ use std::thread;
 
 use anyhow::Result;
 use wolfpack_lab::servers;
-use wolfpack_vmlab::cluster::PATIENCE;
+use wolfpack_vmlab::cluster::TIMEOUT;
 use wolfpack_vmlab::mirror::says;
 use wolfpack_vmlab::scenario::on_empty_cluster;
 use wolfpack_vmlab::{Cluster, ClusterOptions};
@@ -22,7 +22,7 @@ fn open(cluster: &Cluster, port: u16) -> Result<Vec<TcpStream>> {
 
 fn echo(connections: &[TcpStream]) -> Result<()> {
     for mut stream in connections {
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         stream.write_all(b"?").and_then(|()| stream.read_exact(&mut [0]))?;
     }
     Ok(())

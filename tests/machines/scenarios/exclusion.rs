@@ -15,7 +15,7 @@ use wolfpack_vmlab::lio::{self, Lio};
 use wolfpack_vmlab::{Job, Lab, LabOptions, Machine, MachineOptions, Output};
 
 /// For what always comes, under emulation beside seven others.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A machine as a place of the proof: a process there carries out its steps.
 struct At<'a> {
@@ -42,7 +42,7 @@ impl<'a> At<'a> {
                 "for n in $(seq 900); do [ -f /root/steps/{n}.out ] && exec cat /root/steps/{n}.out; \
                  sleep 0.1; done; exit 1"
             ),
-            PATIENCE,
+            TIMEOUT,
         )?;
         Ok(serde_json::from_str(&said.ok()?)?)
     }
@@ -72,7 +72,7 @@ fn said(job: &Job<'_>, machine: &Machine, file: &str, words: &str) -> Result<Str
         }
         let ended: Option<Output> = job.poll()?;
         ensure!(ended.is_none(), "it ended without '{words}': {text}\n{ended:?}");
-        ensure!(begun.elapsed() < PATIENCE, "it never said '{words}': {text}");
+        ensure!(begun.elapsed() < TIMEOUT, "it never said '{words}': {text}");
         std::thread::sleep(Duration::from_millis(100));
     }
 }
@@ -154,7 +154,7 @@ fn a_disk_of_the_kernel_is_proven_held_and_taken_over_on_tgt() -> Result<()> {
     let probe = probe(&lab)?;
     let node = lab.machine("b");
     lab.switch.cable("b", Wire::Storage, false)?;
-    let act = node.run_for(&format!("{probe} act {b} test 3"), PATIENCE)?;
+    let act = node.run_for(&format!("{probe} act {b} test 3"), TIMEOUT)?;
     println!("without a path: {}{}", act.stdout, act.stderr);
     let all = format!("{}{}", act.stdout, act.stderr);
     // In words, whether it is the command or the opening that failed (the kernel may have given the
@@ -163,7 +163,7 @@ fn a_disk_of_the_kernel_is_proven_held_and_taken_over_on_tgt() -> Result<()> {
     ensure!(words.iter().any(|w| all.contains(w)), "{all}");
     let begun = std::time::Instant::now();
     while !node.read("/root/b")?.contains("lost after") {
-        let limit = wolfpack_diskarb::arbiter::PATIENCE + PATIENCE;
+        let limit = wolfpack_diskarb::arbiter::TIMEOUT + TIMEOUT;
         ensure!(begun.elapsed() < limit, "a disk without a path is never given up");
         std::thread::sleep(Duration::from_millis(200));
     }

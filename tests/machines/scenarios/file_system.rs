@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use wolfpack_lab::network::Wire;
-use wolfpack_vmlab::cluster::{Array, DATA_LUN, GROUP, PATIENCE, Path, QUORUM_BYTES, wait_for};
+use wolfpack_vmlab::cluster::{Array, DATA_LUN, GROUP, Path, QUORUM_BYTES, TIMEOUT, wait_for};
 use wolfpack_vmlab::mirror::{Acknowledged, power_on};
 use wolfpack_vmlab::scenario::on_empty_cluster;
 use wolfpack_vmlab::stranger::{Stranger, Theft};
@@ -347,7 +347,7 @@ fn acknowledged(cluster: &Cluster, node: &str, above: u64) -> Result<u64> {
 fn written(cluster: &Cluster, node: &str, before: u64) -> Result<()> {
     acknowledged(cluster, node, before)?;
     let machine = cluster.lab.machine(node);
-    let check = machine.run_for(&format!("/share/wplab-append check {MOUNT}/lines"), PATIENCE)?;
+    let check = machine.run_for(&format!("/share/wplab-append check {MOUNT}/lines"), TIMEOUT)?;
     ensure!(check.success(), "on node {node}: {}{}", check.stdout, check.stderr);
     let there: u64 = check.stdout.trim().parse()?;
     ensure!(there > before, "{before} lines were acknowledged, and {there} are there");

@@ -5,7 +5,7 @@
 use anyhow::{Context, Result, ensure};
 use wolfpack_lab::guide::{Step, steps};
 use wolfpack_lab::network::Wire;
-use wolfpack_vmlab::cluster::{PATIENCE, WITNESS_HOST};
+use wolfpack_vmlab::cluster::{TIMEOUT, WITNESS_HOST};
 use wolfpack_vmlab::commands::SETTINGS;
 use wolfpack_vmlab::guide::{act, run};
 use wolfpack_vmlab::mirror::is_overheard;
@@ -56,7 +56,7 @@ fn prepare(cluster: &mut Cluster) -> Result<()> {
     let command = "vgcreate -q vg0 /dev/vdc && systemctl add-wants multi-user.target postgresql && systemctl start postgresql";
     let jobs = ["a", "b"].map(|node| cluster.lab.machine(node).start(command));
     for job in jobs {
-        job?.wait(PATIENCE)?.ok()?;
+        job?.wait(TIMEOUT)?.ok()?;
     }
     Ok(())
 }

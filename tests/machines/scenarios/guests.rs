@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use wolfpack_lab::guest::{self, Writer};
-use wolfpack_vmlab::cluster::{DATA_LUN, PATIENCE, Path};
+use wolfpack_vmlab::cluster::{DATA_LUN, Path, TIMEOUT};
 use wolfpack_vmlab::mirror::{self, says, volume_groups};
 use wolfpack_vmlab::scenario::with_cluster;
 use wolfpack_vmlab::{Cluster, ClusterOptions};
@@ -26,7 +26,7 @@ exportfs -o rw,no_root_squash,fsid=0 10.99.0.0/24:/export; echo Y > /proc/fs/nfs
 fn on(cluster: &Cluster, node: &str, command: &str) -> Result<()> {
     let began = Instant::now();
     let said =
-        cluster.lab.machine(node).start(&format!("set -e; {command}"))?.wait(3 * PATIENCE)?.ok()?;
+        cluster.lab.machine(node).start(&format!("set -e; {command}"))?.wait(3 * TIMEOUT)?.ok()?;
     println!("{node}# {command} ({:.0?})\n{said}", began.elapsed());
     Ok(())
 }
@@ -39,7 +39,7 @@ fn with_libvirt(name: &str, test: impl FnOnce(&mut Cluster) -> Result<()>) -> Re
         cluster.make_by_commands()?;
         let jobs: Result<Vec<_>> =
             cluster.nodes().map(|node| node.start(&format!("set -e; {PREPARE}"))).collect();
-        jobs?.into_iter().try_for_each(|job| job.wait(3 * PATIENCE)?.ok().map(drop))?;
+        jobs?.into_iter().try_for_each(|job| job.wait(3 * TIMEOUT)?.ok().map(drop))?;
         test(cluster)
     })
 }

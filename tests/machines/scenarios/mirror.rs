@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use wolfpack_lab::network::Wire;
-use wolfpack_vmlab::cluster::{GROUP, PATIENCE, wait_for};
+use wolfpack_vmlab::cluster::{GROUP, TIMEOUT, wait_for};
 use wolfpack_vmlab::mirror::{
     Acknowledged, MOUNT, is_overheard, options, power_on, says, set_up, volume_groups, whole,
 };
@@ -238,7 +238,7 @@ fn a_mirror_in_thin_pools_carries_lvm_through_a_tunnel() -> Result<()> {
         let inside = connections.lines().filter(|line| line.contains("10.9.0.2")).count();
         let outside = connections.lines().filter(|line| !line.contains("127.77.0.")).count();
         ensure!(inside == 2 && outside == 2, "{connections}");
-        let validated = a.run_for("wolfpack validate", PATIENCE)?.stdout;
+        let validated = a.run_for("wolfpack validate", TIMEOUT)?.stdout;
         println!("{validated}");
         ensure!(validated.contains("the module drbd has version 8.4"), "{validated}");
         ensure!(validated.contains("which stops after the mirrors"), "{validated}");

@@ -2,7 +2,7 @@
 //! controllers of control groups.
 
 use anyhow::{Context, Result, ensure};
-use wolfpack_vmlab::cluster::{PATIENCE, wait_for};
+use wolfpack_vmlab::cluster::{TIMEOUT, wait_for};
 use wolfpack_vmlab::scenario::on_cluster;
 use wolfpack_vmlab::{Cluster, ClusterOptions};
 
@@ -59,7 +59,7 @@ fn odd_surroundings(cluster: &Cluster) -> Result<()> {
     let before = view(cluster)?;
     a.write("/run/odd.sh", ODD.replace("IDENTITY", &identity).replace("KEY", &key).as_bytes())?;
     let job = a.start("date -s '+10 years'; unshare -m -u sh /run/odd.sh; date -s '-10 years'")?;
-    let said = job.wait(PATIENCE)?;
+    let said = job.wait(TIMEOUT)?;
     let said = said.stdout + &said.stderr;
     for words in [
         "the clock is wrong by years",

@@ -4,7 +4,7 @@
 use anyhow::{Context, Result, bail};
 use wolfpack_lab::guide::{Step, judge, only_shows, steps};
 use wolfpack_vmlab::Cluster;
-use wolfpack_vmlab::cluster::{PATIENCE, Path, QUORUM_LUN, wait_for};
+use wolfpack_vmlab::cluster::{Path, QUORUM_LUN, TIMEOUT, wait_for};
 use wolfpack_vmlab::commands::SETTINGS;
 use wolfpack_vmlab::scenario::on_packages;
 
@@ -46,7 +46,7 @@ fn here(cluster: &Cluster, command: &str, token: &str) -> String {
 /// What a command printed, once that is what the page says.
 fn run(cluster: &Cluster, node: &str, command: &str, output: &[&str]) -> Result<String> {
     let once = || {
-        let done = cluster.lab.machine(node).start(command).and_then(|job| job.wait(PATIENCE));
+        let done = cluster.lab.machine(node).start(command).and_then(|job| job.wait(TIMEOUT));
         let done = done.map_err(|e| format!("{e:#}"))?;
         let said = done.stdout + &done.stderr;
         judge(done.status == 0, &said, output).map(|()| said)

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use wolfpack_lab::clock::wait_for;
-use wolfpack_vmlab::cluster::PATIENCE;
+use wolfpack_vmlab::cluster::TIMEOUT;
 use wolfpack_vmlab::scenario::on_machines;
 use wolfpack_vmlab::{Lab, LabOptions, Machine};
 
@@ -44,7 +44,7 @@ fn wolfpack(a: &Machine, args: &str) -> Result<String> {
 
 /// Waits for words in what a command says.
 fn wait_words(a: &Machine, command: &str, words: &str) -> Result<()> {
-    wait_for(&format!("'{words}'"), PATIENCE, || {
+    wait_for(&format!("'{words}'"), TIMEOUT, || {
         let out = a.run(command).map_err(|e| e.to_string())?;
         if out.stdout.contains(words) {
             return Ok(());
@@ -145,7 +145,7 @@ fn wait_reset(lab: &mut Lab, command: &str) -> Result<()> {
     const UP: &str = "WPLAB-UP";
     let before = lab.machine("a").console().matches(UP).count();
     lab.machine("a").sh(command)?;
-    wait_for("the watchdog to reset the machine", PATIENCE, || {
+    wait_for("the watchdog to reset the machine", TIMEOUT, || {
         let now = lab.machine("a").console().matches(UP).count();
         if now > before { Ok(()) } else { Err("it is still the same boot".to_owned()) }
     })?;
@@ -155,7 +155,7 @@ fn wait_reset(lab: &mut Lab, command: &str) -> Result<()> {
 
 fn refused_while_another_has_it(a: &Machine) -> Result<()> {
     a.start("exec sleep 1000 9> /dev/watchdog")?;
-    wait_for("another process to hold the watchdog", PATIENCE, || {
+    wait_for("another process to hold the watchdog", TIMEOUT, || {
         let state = a.sh(STATE).map_err(|e| e.to_string())?;
         if state == "active" { Ok(()) } else { Err(format!("it is {state}")) }
     })?;

@@ -15,7 +15,7 @@ use wolfpack_lab::network::Wire;
 use wolfpack_lab::process::Background;
 use wolfpack_lab::scenarios::Stage;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Status and body of an answer to the client.
 fn ask(lab: &Lab, node: &str, token: &str, words: &[&str]) -> Result<(u16, Value)> {
@@ -73,7 +73,7 @@ fn one_command_opens_the_api_on_all_nodes_and_a_token_moves_a_group() {
         other => Err(format!("{other:?}")),
     };
     for node in ["a", "b"] {
-        assert_eq!(wait_for("the API to answer", PATIENCE, || seen(node)).unwrap(), "web");
+        assert_eq!(wait_for("the API to answer", TIMEOUT, || seen(node)).unwrap(), "web");
     }
     let post = |path: &str| ask(lab, "b", &token, &["-X", "POST", path]).unwrap();
     let (status, online) = post("/v1/groups/web/online?wait=60");
@@ -96,23 +96,23 @@ fn one_command_opens_the_api_on_all_nodes_and_a_token_moves_a_group() {
         Ok((401, _)) => Ok(()),
         other => Err(format!("{other:?}")),
     };
-    wait_for("the token to be refused", PATIENCE, refused).unwrap();
+    wait_for("the token to be refused", TIMEOUT, refused).unwrap();
     let only = stage.command("a", &["api", "enable", "--listen", "private"]).unwrap();
     assert!(only.contains("only on private"), "{only}");
     let lab = &stage.lab;
     let closed = || ask(lab, "b", &token, &["/v1/openapi.json"]).err().ok_or_else(String::new);
-    wait_for("the API to leave the public network", PATIENCE, closed).unwrap();
+    wait_for("the API to leave the public network", TIMEOUT, closed).unwrap();
     stage.command("a", &["api", "enable", "--listen", "public"]).unwrap();
     let lab = &stage.lab;
     let open = || ask(lab, "b", &token, &["/v1/openapi.json"]).map_err(|e| e.to_string());
-    wait_for("the API to return", PATIENCE, open).unwrap();
+    wait_for("the API to return", TIMEOUT, open).unwrap();
     stage.command("a", &["api", "disable"]).unwrap();
     let lab = &stage.lab;
     let closed = || match ask(lab, "b", &token, &["/v1/openapi.json"]) {
         Err(_) => Ok(()),
         Ok(other) => Err(format!("{}", other.0)),
     };
-    wait_for("the API to be closed", PATIENCE, closed).unwrap();
+    wait_for("the API to be closed", TIMEOUT, closed).unwrap();
 }
 
 /// Runs a program at the client, as somebody who has nothing but a home there.
@@ -144,7 +144,7 @@ fn the_command_line_and_ansible_work_from_afar() {
     let login =
         ["login", &url, "--token-file", &secret, "--name", "far", "--fingerprint", fingerprint];
     let logged_in = || at_client(lab, "wolfpack", &login).map_err(|e| format!("{e:#}"));
-    let said = wait_for("the login", PATIENCE, logged_in).unwrap();
+    let said = wait_for("the login", TIMEOUT, logged_in).unwrap();
     assert!(said.contains("as anna, administrator"), "{said}");
     let far = |words: &[&str]| at_client(lab, "wolfpack", &[&["--cluster", "far"], words].concat());
     far(&["group", "create", "web"]).unwrap();
@@ -161,7 +161,7 @@ fn the_command_line_and_ansible_work_from_afar() {
         let told = lab.wolfpack("a", &["why", "group", "web"]).unwrap();
         if told.contains("anna") { Ok(()) } else { Err(told) }
     };
-    wait_for("her name", PATIENCE, named).unwrap();
+    wait_for("her name", TIMEOUT, named).unwrap();
     ansible(lab, &url, &token).unwrap();
     moves(lab, &token, &far).unwrap();
     assert_eq!(ask(lab, "a", &token, &["-XDELETE", "/v1/groups/web"]).unwrap().0, 409);
@@ -193,11 +193,11 @@ fn moves(lab: &Lab, token: &str, far: &dyn Fn(&[&str]) -> Result<String>) -> Res
     };
     let get = |path: &str| curl("GET", path).map_err(|e| format!("{e:#}"));
     for _ in 0..2 {
-        wait_for("the API at the cluster's address", PATIENCE, || get("overview"))?;
+        wait_for("the API at the cluster's address", TIMEOUT, || get("overview"))?;
         // The request takes away the address that its answer needs.
         let begun = curl("POST", "groups/cluster/move")?;
         let path = format!("operations/{}", begun["id"].as_str().context("an operation")?);
-        wait_for("the move, as the other node reports it", PATIENCE, || {
+        wait_for("the move, as the other node reports it", TIMEOUT, || {
             get(&path).and_then(|now| {
                 (now["state"] == "done").then_some(()).ok_or_else(|| now.to_string())
             })

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use wolfpack_lab::clock::wait_for;
-use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE};
+use wolfpack_lab::lab::{Lab, LabOptions, TIMEOUT};
 use wolfpack_lab::netns;
 use wolfpack_lab::node::LabQuorum;
 use wolfpack_lab::scenarios::Stage;
@@ -85,7 +85,7 @@ fn run(lab: &Lab, line: &str) -> Result<String> {
 
 /// Does something again and again, until the events of all nodes have these words.
 fn until_event(lab: &Lab, words: &str, act: impl Fn() -> Result<String>) -> Result<()> {
-    wait_for(words, PATIENCE, || {
+    wait_for(words, TIMEOUT, || {
         let events =
             act().and_then(|_| run(lab, "events --all-nodes")).map_err(|e| e.to_string())?;
         if events.contains(words) { Ok(()) } else { Err(events) }

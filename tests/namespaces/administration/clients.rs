@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 use wolfpack_lab::clock::wait_for;
-use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE};
+use wolfpack_lab::lab::{Lab, LabOptions, TIMEOUT};
 use wolfpack_lab::netns::{self, output};
 use wolfpack_lab::scenarios::{GROUP, Stage};
 
@@ -81,7 +81,7 @@ fn default_dependency(lab: &Lab) -> Result<()> {
 /// A drain was asked for: it is no failover.
 fn drain(lab: &Lab) -> Result<()> {
     lab.wolfpack("a", &["node", "pause", "a", "--drain"])?;
-    wait_for("a planned move", PATIENCE, || {
+    wait_for("a planned move", TIMEOUT, || {
         let said =
             lab.wolfpack("a", &["--json", "log", "--incident"]).map_err(|e| e.to_string())?;
         if said.contains(r#""planned":true"#) && said.contains("node-pause") {

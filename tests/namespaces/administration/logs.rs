@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::{Result, ensure};
 use wolfpack_lab::clock::wait_for;
-use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE};
+use wolfpack_lab::lab::{Lab, LabOptions, TIMEOUT};
 use wolfpack_lab::netns;
 use wolfpack_lab::node::LabQuorum;
 use wolfpack_lab::scenarios::Stage;
@@ -43,7 +43,7 @@ fn log(lab: &Lab, node: &str) -> String {
 
 fn logged(lab: &Lab, node: &str, words: &str) -> Result<()> {
     let there = || log(lab, node).contains(words).then_some(()).ok_or_else(|| log(lab, node));
-    wait_for(&format!("'{words}' in the log of {node}"), PATIENCE, there)
+    wait_for(&format!("'{words}' in the log of {node}"), TIMEOUT, there)
 }
 
 /// Three nodes, each with its section `[log]`; the plug-in runs on the first.
@@ -93,7 +93,7 @@ fn details_are_logged_when_they_are_asked_for() -> Result<()> {
 fn the_warning_of_a_plugin_reaches_the_log_of_a_node_that_wants_it() -> Result<()> {
     with_talker(["share_warnings = true", "other_nodes = true", ""], |lab| {
         logged(lab, "b", "<4>from node a: resource 'talk': the queue is long")?;
-        wait_for("the event on c", PATIENCE, || {
+        wait_for("the event on c", TIMEOUT, || {
             let events =
                 lab.wolfpack("c", &["events", "--all-nodes"]).map_err(|e| e.to_string())?;
             if events.contains("the queue is long") { Ok(()) } else { Err(events) }

@@ -15,7 +15,7 @@ use wolfpack_lab::san::{Lun, San};
 
 const GUIDE: &str = include_str!("../../../docs/operations.md");
 const TROUBLES: &str = include_str!("../../../docs/troubleshooting.md");
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The page's file for `config apply`.
 fn sample() -> Result<&'static str> {
@@ -27,7 +27,7 @@ fn act(lab: &mut Lab, words: &[&str]) -> Result<()> {
     match words {
         ["power-on", node] => lab.start(node),
         ["power-cut", node] => lab.power_cut(node).map(|_| ()),
-        ["stop", node] => lab.node(node).stop_cleanly(PATIENCE).map(|_| ()),
+        ["stop", node] => lab.node(node).stop_cleanly(TIMEOUT).map(|_| ()),
         ["fail", "private"] => lab.switch.fail(Wire::Private, true),
         ["mend", "private"] => lab.switch.fail(Wire::Private, false),
         ["pull-storage", node] => lab.switch.cable(node, Wire::Storage, false),
@@ -43,7 +43,7 @@ fn act(lab: &mut Lab, words: &[&str]) -> Result<()> {
 fn give(lab: &Lab, group: &str, node: &str) -> Result<()> {
     // The node may still be recorded as lacking the disk.
     let command = ["group", "move", group, "--to", node, "--force", "--wait"];
-    wait_for("the group to run there", PATIENCE, || {
+    wait_for("the group to run there", TIMEOUT, || {
         let status = lab.status(node).map_err(|e| format!("{e:#}"))?;
         let there = |g: &GroupStatus| g.as_wanted && g.owner.as_deref() == Some(node);
         if status.groups.iter().filter(|g| g.name == group).any(there) {
@@ -86,7 +86,7 @@ fn step(lab: &mut Lab, step: &Step<'_>) -> Result<()> {
         judge(well, &text, output)
     };
     if only_shows(command) {
-        return wait_for(&format!("`{command}`"), PATIENCE, once);
+        return wait_for(&format!("`{command}`"), TIMEOUT, once);
     }
     once().map_err(|why| anyhow::anyhow!("`{command}`: {why}"))
 }

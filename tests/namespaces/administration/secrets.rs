@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use wolfpack_lab::api::{self, Api};
 use wolfpack_lab::clock::wait_for;
 use wolfpack_lab::far::FarWitness;
-use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE};
+use wolfpack_lab::lab::{Lab, LabOptions, TIMEOUT};
 use wolfpack_lab::network::Wire;
 use wolfpack_lab::scenarios::Stage;
 use wolfpack_lab::{intruder, netns};
@@ -49,7 +49,7 @@ fn ask(lab: &Lab, node: &str, request: &Value) -> Result<String> {
     writeln!(stream, "{request}")?;
     // A watch says nothing until something changes.
     let watches = request["verb"] == "tree-watch";
-    stream.set_read_timeout(Some(if watches { Duration::from_millis(100) } else { PATIENCE }))?;
+    stream.set_read_timeout(Some(if watches { Duration::from_millis(100) } else { TIMEOUT }))?;
     let mut reply = String::new();
     let read = BufReader::new(stream).read_line(&mut reply);
     ensure!(watches || read.is_ok(), "{request}: {read:?}");
@@ -235,7 +235,7 @@ fn no_job_message_or_page_of_the_api_has_a_secret() -> Result<()> {
         let command = format!("command=/bin/false {PROPERTY}");
         run(lab, create, &[&command, "--set", &format!("environment=P={PROPERTY}")])?;
         run(lab, "group online web", &[])?;
-        let sent = wait_for("a message about the failure", PATIENCE, || {
+        let sent = wait_for("a message about the failure", TIMEOUT, || {
             let sent = std::fs::read_to_string(&messages).unwrap_or_default();
             if sent.contains("'db'") || sent.contains("'web'") { Ok(sent) } else { Err(sent) }
         })?;
@@ -248,7 +248,7 @@ fn no_job_message_or_page_of_the_api_has_a_secret() -> Result<()> {
             let url = format!("https://{}:3344{path}", lab.node("a").address(Wire::Public));
             Ok(String::from_utf8(curl.arg(url).output()?.stdout)?)
         };
-        let description: Value = wait_for("the API", PATIENCE, || {
+        let description: Value = wait_for("the API", TIMEOUT, || {
             let text = get("/openapi.json").map_err(|e| e.to_string())?;
             serde_json::from_str(&text).map_err(|e| e.to_string())
         })?;
@@ -296,7 +296,7 @@ fn what_programs_checks_and_scripts_print_shows_no_secret() -> Result<()> {
             let create = format!("resource create {name} --group {name} --type {kind} --set");
             run(lab, &create, &[&property, "--set", &environment])?;
             run(lab, "group online", &[name])?;
-            let shown = wait_for(name, PATIENCE, || {
+            let shown = wait_for(name, TIMEOUT, || {
                 let shown = ["status", "events --all-nodes"]
                     .map(|line| run(lab, line, &[]).unwrap_or_else(|e| format!("{e:#}")))
                     .concat();
@@ -350,7 +350,7 @@ fn a_script_keeps_its_user_and_its_secret_file_on_every_path() -> Result<()> {
         run(lab, &create, &[&format!("command={} run", script.display()), "--set", &environment])?;
         run(lab, "group online web --wait", &[])?;
         let terminated = |times: usize| {
-            wait_for("the script to be terminated", PATIENCE, || {
+            wait_for("the script to be terminated", TIMEOUT, || {
                 let said = std::fs::read_to_string(&calls).map_err(|e| e.to_string())?;
                 if said.matches("terminate").count() >= times { Ok(said) } else { Err(said) }
             })
@@ -389,7 +389,7 @@ fn a_revoked_token_stays_revoked_after_a_restore_and_reads_little_without_quorum
         let refused = ask(lab, "b", &by("operator", &lost, &status))?;
         ensure!(refused.contains("expired or revoked"), "{refused}");
         let of_b = |lab: &Lab, request, words: &str| {
-            wait_for(words, PATIENCE, || {
+            wait_for(words, TIMEOUT, || {
                 match ask(lab, "b", &by("administrator", &later, request)) {
                     Ok(reply) if reply.contains(words) => Ok(()),
                     other => Err(format!("{other:?}")),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use wolfpack_lab::clock::{now_us, wait_for};
 use wolfpack_lab::controller::{Answer, Controller};
-use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE};
+use wolfpack_lab::lab::{Lab, LabOptions, TIMEOUT};
 use wolfpack_lab::netns;
 use wolfpack_lab::network::Wire;
 use wolfpack_lab::san::{Lun, San};
@@ -28,7 +28,7 @@ fn behind_controller(play: fn(&mut Stage<'_>, &Controller) -> Result<()>) -> Res
 }
 
 fn status_says(lab: &Lab, words: &str) -> Result<()> {
-    wait_for(words, PATIENCE, || {
+    wait_for(words, TIMEOUT, || {
         let said = lab.wolfpack_raw("a", &["status"]).map_err(|e| e.to_string())?;
         let said = String::from_utf8_lossy(&said.stdout).into_owned();
         if said.contains(words) { Ok(()) } else { Err(said) }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use wolfpack_admin::api::ServiceState;
 use wolfpack_lab::clock::{now_us, wait_for};
 use wolfpack_lab::intruder;
-use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE};
+use wolfpack_lab::lab::{Lab, LabOptions, TIMEOUT};
 use wolfpack_lab::netns::{self, output};
 use wolfpack_lab::network::{Wire, mac, mac_text};
 use wolfpack_lab::node::{Daemon, Node};
@@ -255,7 +255,7 @@ fn names_that_do_not_exist_or_exist_already_are_refused_with_their_exit_codes() 
         let (exit, text) = code(&[&create[..], rest].concat());
         assert!(matches!(exit, Some(2..=4)), "{rest:?}: exit {exit:?}: {text}");
     }
-    wait_for("the refusal in the event log", PATIENCE, || {
+    wait_for("the refusal in the event log", TIMEOUT, || {
         let told = |text: &str| {
             text.starts_with("request failed: group-move group=wep") && text.contains("'wep' does")
         };
@@ -280,7 +280,7 @@ fn garbage_at_the_local_socket_is_answered_and_survived() {
         [&b"hello\n"[..], b"{}\n", b"{\"verb\":\"no-such\"}\n", b"\xff\xfe\x00\n", b"[[[[[[\n"]
     {
         let mut stream = UnixStream::connect(lab.node("a").socket()).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         stream.write_all(garbage).unwrap();
         let mut line = String::new();
         BufReader::new(&stream).read_line(&mut line).unwrap();
@@ -350,7 +350,7 @@ fn a_full_disk_under_the_store_makes_the_node_leave_cleanly() {
     while ballast.write_all(&chunk).is_ok() {}
     let at = now_us();
     let filler = "x".repeat(100_000);
-    let ended = wait_for("the service to give up", PATIENCE, || {
+    let ended = wait_for("the service to give up", TIMEOUT, || {
         static COUNT: std::sync::atomic::AtomicU32 = std::sync::atomic::AtomicU32::new(0);
         let i = COUNT.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         // Refused or not: each is an update that must be made durable.

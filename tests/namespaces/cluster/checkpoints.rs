@@ -10,7 +10,7 @@ use wolfpack_lab::clock::wait_for;
 use wolfpack_lab::lab::{Lab, LabOptions};
 use wolfpack_lab::netns;
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 struct Stage {
     lab: Lab,
@@ -37,7 +37,7 @@ impl Stage {
             text if text == with => Ok(()),
             other => Err(format!("it has read '{other}'")),
         };
-        wait_for(&format!("a start on {node} with '{with}'"), PATIENCE, started)
+        wait_for(&format!("a start on {node} with '{with}'"), TIMEOUT, started)
             .unwrap_or_else(|e| panic!("{e:#}\n{}", self.lab.diagnosis()));
         self.lab.wait_online(node, "web").unwrap();
     }
@@ -61,7 +61,7 @@ impl Stage {
                 Err(said)
             }
         };
-        wait_for("status to say whether the copy is stale", PATIENCE, warned).unwrap();
+        wait_for("status to say whether the copy is stale", TIMEOUT, warned).unwrap();
     }
 
     fn wait_copied(&self, number: u32, before: u64) {
@@ -69,7 +69,7 @@ impl Stage {
             now if now > before => Ok(()),
             now => Err(format!("{now} copies of {number}")),
         };
-        wait_for("a change to be copied", PATIENCE, copied)
+        wait_for("a change to be copied", TIMEOUT, copied)
             .unwrap_or_else(|e| panic!("{e:#}\n{}", self.lab.diagnosis()));
     }
 }

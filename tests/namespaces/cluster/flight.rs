@@ -1,7 +1,7 @@
 //! The flight recorder of real services: the instances of a failover run again in a core without network,
 //! disk or clock, and take the same turns.
 
-use wolfpack_lab::lab::{LabOptions, PATIENCE};
+use wolfpack_lab::lab::{LabOptions, TIMEOUT};
 use wolfpack_lab::scenarios::{GROUP, Stage};
 use wolfpack_sim::replay::replay;
 
@@ -33,7 +33,7 @@ fn a_recorded_failover_runs_again_without_a_difference() {
     stage.lab.power_on("a").unwrap();
     stage.lab.wait_members(&["a", "b"]).unwrap();
     for node in ["b", "a"] {
-        let (_, end) = stage.lab.node(node).stop_cleanly(PATIENCE).unwrap();
+        let (_, end) = stage.lab.node(node).stop_cleanly(TIMEOUT).unwrap();
         assert_eq!(end.how, "exit status: 0");
     }
     // The instance of a that lost its power, a's next one, and b's only one.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use nix::sys::signal::Signal;
 use wolfpack_lab::clock::{now_us, wait_for};
-use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE};
+use wolfpack_lab::lab::{Lab, LabOptions, TIMEOUT};
 use wolfpack_lab::netns;
 use wolfpack_lab::network::Wire;
 use wolfpack_lab::node::Daemon;
@@ -42,7 +42,7 @@ fn fail_all(lab: &Lab, failed: bool) -> Result<()> {
 fn is_held(lab: &Lab, pid: i32) -> Result<()> {
     let held =
         || lab.node("a").holds(pid).then_some(()).ok_or_else(|| "it is not frozen".to_owned());
-    wait_for("the application to be held", PATIENCE, held)
+    wait_for("the application to be held", TIMEOUT, held)
 }
 
 fn serves_again(lab: &Lab) -> Result<Vec<i32>> {
@@ -69,7 +69,7 @@ fn a_switch_that_is_away_restarts_nothing() -> Result<()> {
         let forecast = run(lab, "a", "what-if node-fails a")?;
         ensure!(forecast.contains("resource 'site' cannot be held"), "{forecast}");
         fail_all(lab, true)?;
-        wait_for("the application to be killed", PATIENCE, || match application(lab) {
+        wait_for("the application to be killed", TIMEOUT, || match application(lab) {
             Ok(left) if left.is_empty() => Ok(()),
             other => Err(format!("{other:?}")),
         })
@@ -86,7 +86,7 @@ fn the_service_silences_an_owner_whose_guard_hangs() -> Result<()> {
         })?;
         let is_silent = lab.node("a").holds(pid) || application(lab)?.is_empty();
         ensure!(is_silent, "the application runs on both nodes");
-        wait_for("the next guard to end it", PATIENCE, || match application(lab) {
+        wait_for("the next guard to end it", TIMEOUT, || match application(lab) {
             Ok(left) if left.is_empty() => Ok(()),
             other => Err(format!("{other:?}")),
         })

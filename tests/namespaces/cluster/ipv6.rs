@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::net::{SocketAddrV6, TcpStream};
 
-use wolfpack_lab::lab::{LabOptions, PATIENCE};
+use wolfpack_lab::lab::{LabOptions, TIMEOUT};
 use wolfpack_lab::netns::output;
 use wolfpack_lab::network::Wire;
 use wolfpack_lab::scenarios::Stage;
@@ -28,7 +28,7 @@ fn a_cluster_of_ipv6_alone_fails_over() {
         let ask = || {
             let index = nix::net::if_::if_nametoindex(Wire::Public.name()).unwrap();
             let place = SocketAddrV6::new("fe80::1".parse().unwrap(), 9, 0, index);
-            TcpStream::connect_timeout(&place.into(), PATIENCE).unwrap_err().kind()
+            TcpStream::connect_timeout(&place.into(), TIMEOUT).unwrap_err().kind()
         };
         let answer = stage.lab.client_ns.thread("client", ask).unwrap().join().unwrap().unwrap();
         assert_eq!(answer, ErrorKind::ConnectionRefused);
@@ -53,7 +53,7 @@ fn a_cluster_of_ipv6_alone_fails_over() {
     stage.lab.power_on("a").unwrap();
     stage.lab.wait_members(&["a", "b"]).unwrap();
     for node in ["b", "a"] {
-        let (_, end) = stage.lab.node(node).stop_cleanly(PATIENCE).unwrap();
+        let (_, end) = stage.lab.node(node).stop_cleanly(TIMEOUT).unwrap();
         assert_eq!(end.how, "exit status: 0");
     }
 }

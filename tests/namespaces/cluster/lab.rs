@@ -15,7 +15,7 @@ use wolfpack_lab::netns::{self, output};
 use wolfpack_lab::network::Wire;
 use wolfpack_lab::node::Daemon;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Set in a process that is to make a lab and then be killed.
 const CRASH: &str = "WOLFPACK_LAB_CRASH";
 
@@ -61,7 +61,7 @@ fn a_power_cut_says_nothing_on_the_wire_and_leaves_no_process() {
     let Some(mut lab) = lab(programs.path()) else { return };
     lab.power_on("a").unwrap();
     let node = lab.node("a");
-    wait_for("the daemons and their children", PATIENCE, || {
+    wait_for("the daemons and their children", TIMEOUT, || {
         let pids = node.netns().unwrap().pids().unwrap();
         if pids.len() >= 6 { Ok(()) } else { Err(format!("there are {pids:?}")) }
     })
@@ -75,7 +75,7 @@ fn a_power_cut_says_nothing_on_the_wire_and_leaves_no_process() {
     let mut server = server.args(["--port", "7777"]).spawn().unwrap();
     let address = SocketAddrV4::new(node.address(Wire::Public), 7777);
     let connect = move || {
-        wait_for("the server", PATIENCE, || TcpStream::connect(address).map_err(|e| e.to_string()))
+        wait_for("the server", TIMEOUT, || TcpStream::connect(address).map_err(|e| e.to_string()))
     };
     let thread = lab.client_ns.thread("connect", connect).unwrap();
     let mut stream = thread.join().unwrap().unwrap().unwrap();
@@ -101,10 +101,10 @@ fn a_killed_daemon_is_started_again_and_a_held_one_is_not() {
     lab.power_on("b").unwrap();
     let guard = lab.node("b").daemon(Daemon::Guard).unwrap();
     let running = || guard.pid().map_err(|e| e.to_string());
-    let first = wait_for("the guard", PATIENCE, running).unwrap();
+    let first = wait_for("the guard", TIMEOUT, running).unwrap();
     lab.node("b").signal(Daemon::Guard, nix::sys::signal::Signal::SIGKILL).unwrap();
-    guard.wait_end(first, PATIENCE).unwrap();
-    let second = wait_for("the next guard", PATIENCE, running).unwrap();
+    guard.wait_end(first, TIMEOUT).unwrap();
+    let second = wait_for("the next guard", TIMEOUT, running).unwrap();
     assert_ne!(first, second);
 }
 
@@ -168,7 +168,7 @@ fn nothing_is_left_when_the_labs_process_is_killed() {
         .spawn()
         .unwrap();
     let prefix = format!("wplab{}x", child.id());
-    let made = wait_for("its lab", PATIENCE, || {
+    let made = wait_for("its lab", TIMEOUT, || {
         if programs.path().join("made").exists() {
             Ok(())
         } else {
@@ -178,7 +178,7 @@ fn nothing_is_left_when_the_labs_process_is_killed() {
     child.kill().unwrap();
     child.wait().unwrap();
     made.unwrap();
-    wait_for("everything to be removed", PATIENCE, || {
+    wait_for("everything to be removed", TIMEOUT, || {
         match left_behind(&format!("{prefix}0")).as_slice() {
             [] => Ok(()),
             left => Err(format!("{left:?} are left")),
@@ -195,5 +195,5 @@ fn the_process_that_is_killed() {
     let mut lab = lab(Path::new(&programs)).unwrap();
     lab.power_on("a").unwrap();
     fs::write(Path::new(&programs).join("made"), "").unwrap();
-    std::thread::sleep(PATIENCE * 2);
+    std::thread::sleep(TIMEOUT * 2);
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use wolfpack_lab::clock::{now_us, wait_for};
-use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE};
+use wolfpack_lab::lab::{Lab, LabOptions, TIMEOUT};
 use wolfpack_lab::netns;
 use wolfpack_lab::network::Wire;
 use wolfpack_lab::scenarios::Stage;
@@ -49,7 +49,7 @@ fn an_mtu_black_hole_removes_no_node_and_a_node_that_cannot_join_is_reported() -
     drop_above(lab, 700)?;
     create("two")?;
     let warning = format!("node '{other}' has been joining for");
-    wait_for("a warning", PATIENCE, || {
+    wait_for("a warning", TIMEOUT, || {
         let said = lab.wolfpack_raw(leader, &["status"]).map_err(|e| e.to_string())?;
         let said = String::from_utf8_lossy(&said.stdout).into_owned();
         if said.contains(&warning) { Ok(()) } else { Err(said) }
@@ -113,7 +113,7 @@ fn clients_get_a_reset(more: &str, leave: impl FnOnce(&mut Stage<'_>) -> Result<
     leave(&mut stage)?;
     for (client, ip) in clients.into_iter().zip(addresses) {
         let mut client = client?;
-        client.set_read_timeout(Some(PATIENCE))?;
+        client.set_read_timeout(Some(TIMEOUT))?;
         let ended = client.read(&mut [0]).map_err(|e| e.kind());
         ensure!(ended == Err(ErrorKind::ConnectionReset), "the client of {ip}: {ended:?}");
     }

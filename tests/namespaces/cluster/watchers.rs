@@ -17,7 +17,7 @@ use wolfpack_lab::watch::address::AddressWatcher;
 use wolfpack_lab::watch::client::{Client, PERIOD};
 use wolfpack_lab::watch::disk::DiskWatcher;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Two machines and a client on the lab's wires, without any program of ours on them.
 struct Wires {
@@ -74,7 +74,7 @@ fn serve_on(ns: &Netns, name: &'static str) {
 fn answered_by(watcher: &AddressWatcher, machine: u8) {
     let wanted = mac(Wire::Public, machine);
     let since = now_us();
-    wait_for("an ARP answer", PATIENCE, || match watcher.last_answer_of(wanted) {
+    wait_for("an ARP answer", TIMEOUT, || match watcher.last_answer_of(wanted) {
         Some(at) if at >= since => Ok(()),
         seen => Err(format!("its last was {seen:?}")),
     })
@@ -92,7 +92,7 @@ fn a_second_owner_of_the_address_is_seen_and_a_move_is_not_one() {
     answered_by(&watcher, 2);
     assert_eq!(watcher.breaches(), Vec::<String>::new(), "a move is no breach");
     wires.give_address(0, true);
-    wait_for("the breach", PATIENCE, || match watcher.breaches().len() {
+    wait_for("the breach", TIMEOUT, || match watcher.breaches().len() {
         0 => Err("none was seen".into()),
         _ => Ok(()),
     })
@@ -107,7 +107,7 @@ fn a_second_owner_behind_a_partition_is_seen_by_the_client_between_them() {
     wires.switch.part("a", "b", Wire::Public).unwrap();
     wires.give_address(0, true);
     wires.give_address(1, true);
-    wait_for("the breach", PATIENCE, || match watcher.breaches().len() {
+    wait_for("the breach", TIMEOUT, || match watcher.breaches().len() {
         0 => Err("none was seen".into()),
         _ => Ok(()),
     })
@@ -123,7 +123,7 @@ fn the_client_measures_an_outage_and_who_answers_after_it() {
     serve_on(&wires.machines[1], "b");
     let client = Client::start(&wires.client, server, PERIOD).unwrap();
     let answer = |from: &str, since: u64| {
-        wait_for("an answer", PATIENCE, || {
+        wait_for("an answer", TIMEOUT, || {
             let answers = client.answers_since(since);
             let found = answers.iter().find(|a| a.node == from);
             found.cloned().ok_or_else(|| format!("{} other answers came", answers.len()))
@@ -161,7 +161,7 @@ fn a_planted_writer_that_comes_back_is_seen() {
         write(counter, tenure);
     }
     let seen = |n: u64| {
-        wait_for("the records", PATIENCE, || match watcher.records() {
+        wait_for("the records", TIMEOUT, || match watcher.records() {
             r if r >= n => Ok(()),
             r => Err(format!("{r} were seen")),
         })
@@ -174,7 +174,7 @@ fn a_planted_writer_that_comes_back_is_seen() {
     seen(5);
     assert_eq!(watcher.breaches().len(), 1, "{:?}", watcher.breaches());
     write(3, 9);
-    wait_for("the second breach", PATIENCE, || match watcher.breaches().len() {
+    wait_for("the second breach", TIMEOUT, || match watcher.breaches().len() {
         2 => Ok(()),
         n => Err(format!("{n} were seen")),
     })

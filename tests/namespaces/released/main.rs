@@ -15,7 +15,7 @@ use serde_json::Value;
 use wolfpack_lab::api::Api;
 use wolfpack_lab::binaries::Binaries;
 use wolfpack_lab::clock::wait_for;
-use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE};
+use wolfpack_lab::lab::{Lab, LabOptions, TIMEOUT};
 use wolfpack_lab::netns;
 use wolfpack_lab::released::{self, FIFTH, FIRST, FOURTH, SECOND, THIRD};
 use wolfpack_lab::san::Lun;
@@ -127,7 +127,7 @@ fn until_nothing_is_missing(compare: impl Fn(&mut Vec<String>)) {
         compare(&mut missing);
         if missing.is_empty() { Ok(()) } else { Err(missing.join("\n  ")) }
     };
-    wait_for("all that programs look for", PATIENCE, round).unwrap();
+    wait_for("all that programs look for", TIMEOUT, round).unwrap();
 }
 
 fn answers_are_still_there(lab: &Lab, written: &Path) {
@@ -207,7 +207,7 @@ fn has_the_oldest_level(lab: &Lab) {
         Ok(level) if level.trim() == "FunctionalLevel = dword 5" => Ok(()),
         other => Err(format!("{other:?}")),
     };
-    wait_for("the stored level", PATIENCE, stored).unwrap();
+    wait_for("the stored level", TIMEOUT, stored).unwrap();
 }
 
 #[test]
@@ -220,7 +220,7 @@ fn programs_of_the_last_release_are_answered() {
         let nodes = ask(&lab, &["status"])[0]["api"]["nodes"].clone();
         if NODES.iter().all(|node| nodes[node] == "") { Ok(()) } else { Err(nodes.to_string()) }
     };
-    wait_for("both APIs", PATIENCE, listen).unwrap();
+    wait_for("both APIs", TIMEOUT, listen).unwrap();
     answers_are_still_there(&lab, dir.path());
 
     // The text that it exported, and its command line, work with today's service.

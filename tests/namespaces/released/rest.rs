@@ -8,7 +8,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 use wolfpack_lab::api::Api;
 use wolfpack_lab::clock::wait_for;
-use wolfpack_lab::lab::{Lab, PATIENCE};
+use wolfpack_lab::lab::{Lab, TIMEOUT};
 use wolfpack_lab::netns::output;
 use wolfpack_lab::network::Wire;
 use wolfpack_lab::released::FIFTH;
@@ -47,7 +47,7 @@ pub(crate) fn get(lab: &Lab, written: &Path, path: &str) -> String {
         let out = curl.arg(format!("https://a:3344{path}")).output().expect("curl");
         if out.status.success() { Ok(out.stdout) } else { Err(format!("{out:?}")) }
     };
-    String::from_utf8(wait_for(path, PATIENCE, ask).unwrap()).unwrap()
+    String::from_utf8(wait_for(path, TIMEOUT, ask).unwrap()).unwrap()
 }
 
 /// Where today's description lacks something of the release's, or requires more of a request.

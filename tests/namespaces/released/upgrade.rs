@@ -8,7 +8,7 @@ use wolfpack_admin::api::ClusterStatus;
 use wolfpack_lab::binaries::Binaries;
 use wolfpack_lab::clock::wait_for;
 use wolfpack_lab::far::FarWitness;
-use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE};
+use wolfpack_lab::lab::{Lab, LabOptions, TIMEOUT};
 use wolfpack_lab::libvirt::Hosts;
 use wolfpack_lab::netns;
 use wolfpack_lab::released::{FIFTH, FOURTH};
@@ -42,7 +42,7 @@ fn cluster_of<'a>(
 /// A node ends, gets other programs, and comes back; the group goes on meanwhile.
 fn replace(stage: &mut Stage<'_>, node: &str, programs: &Binaries) {
     let other = stage.lab.other(node).name();
-    stage.lab.node(node).stop_cleanly(PATIENCE).unwrap();
+    stage.lab.node(node).stop_cleanly(TIMEOUT).unwrap();
     stage.lab.wait_online(other, GROUP).unwrap();
     stage.lab.power_cut(node).unwrap();
     stage.lab.nodes.iter_mut().find(|n| n.name() == node).unwrap().install(programs);
@@ -131,7 +131,7 @@ fn an_older_cluster_keeps_todays_node_out_until_all_are_upgraded() {
     let Some((mut stage, _)) = cluster_of(FOURTH, dir.path(), &mut say) else { return };
     let today = stage.lab.binaries.clone();
     let install = |lab: &mut Lab, index: usize| {
-        lab.node(NODES[index]).stop_cleanly(PATIENCE).unwrap();
+        lab.node(NODES[index]).stop_cleanly(TIMEOUT).unwrap();
         lab.power_cut(NODES[index]).unwrap();
         lab.nodes[index].install(&today);
         lab.power_on(NODES[index]).unwrap();
@@ -141,7 +141,7 @@ fn an_older_cluster_keeps_todays_node_out_until_all_are_upgraded() {
         let said = stage.lab.wolfpack("b", &["problem", "list"]).map_err(|e| format!("{e:#}"))?;
         if said.contains("runs a cluster that is too old") { Ok(()) } else { Err(said) }
     };
-    wait_for("the reason", PATIENCE, is_told).unwrap();
+    wait_for("the reason", TIMEOUT, is_told).unwrap();
     stage.lab.wait_online("a", GROUP).unwrap();
     assert!(!stage.lab.status("b").unwrap().quorum.has_quorum);
     assert!(stage.lab.wolfpack("b", &["log"]).unwrap().contains(TWO_WAYS));
@@ -207,7 +207,7 @@ fn a_guest_migrates_between_both_releases() -> Result<()> {
     run(lab, "group online erp --wait")?;
     let first = hosts.writer.look()?;
 
-    lab.node("b").stop_cleanly(PATIENCE)?;
+    lab.node("b").stop_cleanly(TIMEOUT)?;
     lab.power_cut("b")?;
     lab.binaries = Binaries::find()?;
     lab.nodes[1].install(&lab.binaries);
@@ -215,7 +215,7 @@ fn a_guest_migrates_between_both_releases() -> Result<()> {
     hosts.boot(lab, "b")?;
     lab.wait_members(&NODES)?;
     for to in ["b", "a"] {
-        wait_for("a way to migrate", PATIENCE, || {
+        wait_for("a way to migrate", TIMEOUT, || {
             let said = run(lab, "what-if move erp").map_err(|e| format!("{e:#}"))?;
             if said.contains("would migrate live") { Ok(()) } else { Err(said) }
         })?;

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use wolfpack_lab::api::start_all;
 use wolfpack_lab::binaries::Binaries;
 use wolfpack_lab::clock::wait_for;
-use wolfpack_lab::lab::{Lab, PATIENCE, cluster_address};
+use wolfpack_lab::lab::{Lab, TIMEOUT, cluster_address};
 use wolfpack_lab::netns::output;
 use wolfpack_lab::released::{FIFTH, FOURTH, THIRD};
 use wolfpack_lab::replicated::{client, run, whole};
@@ -133,7 +133,7 @@ fn stored_workloads_run_again(release: &str) -> Result<()> {
     run(&lab, "notify test pager")?;
     if release == FIFTH {
         // Some fields appear only after the first report of a node.
-        wait_for("the release's answers", PATIENCE, || {
+        wait_for("the release's answers", TIMEOUT, || {
             let missing = missing_answers(&lab, dir.path()).map_err(|e| format!("{e:#}"))?;
             if missing.is_empty() { Ok(()) } else { Err(missing.join("\n  ")) }
         })?;

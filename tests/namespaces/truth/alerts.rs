@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use wolfpack_lab::api::Api;
 use wolfpack_lab::clock::{now_us, wait_for};
-use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE};
+use wolfpack_lab::lab::{Lab, LabOptions, TIMEOUT};
 use wolfpack_lab::network::Wire;
 
 use crate::{isolate, on_stage, reconnect, run};
@@ -97,7 +97,7 @@ impl Prometheus {
     }
 
     fn fires(&mut self, lab: &Lab, alerts: &str) -> Result<()> {
-        wait_for(&format!("the alerts [{alerts}]"), PATIENCE, || {
+        wait_for(&format!("the alerts [{alerts}]"), TIMEOUT, || {
             std::thread::sleep(std::time::Duration::from_millis(500));
             self.evaluate(lab, alerts).map_err(|e| format!("{e:#}"))
         })

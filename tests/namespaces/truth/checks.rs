@@ -90,7 +90,7 @@ fn a_failure_keeps_the_last_output_also_after_a_crash_of_the_monitor() -> Result
         a.kill(a.monitor()?)?;
         wolfpack_lab::clock::wait_for(
             "the next monitor to attach",
-            wolfpack_lab::lab::PATIENCE,
+            wolfpack_lab::lab::TIMEOUT,
             || {
                 let log = a.log_tail("guard.log", 10_000);
                 let attached =

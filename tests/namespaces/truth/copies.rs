@@ -1,7 +1,7 @@
 //! A restored backup of a node boots on the cluster's networks.
 
 use anyhow::{Result, ensure};
-use wolfpack_lab::lab::{LabOptions, PATIENCE};
+use wolfpack_lab::lab::{LabOptions, TIMEOUT};
 use wolfpack_lab::node::LabQuorum;
 
 use crate::{WELL, on_stage, run, says};
@@ -14,7 +14,7 @@ fn copies_are_reported_and_take_nothing_even_when_an_original_reboots() -> Resul
         stage.make_empty_cluster()?;
         let lab = &mut stage.lab;
         // The copy of the standby is an older one.
-        lab.node("b").stop_cleanly(PATIENCE)?;
+        lab.node("b").stop_cleanly(TIMEOUT)?;
         lab.power_cut("b")?;
         lab.nodes.push(lab.node("b").copy("b2")?);
         lab.start("b")?;

@@ -16,7 +16,7 @@ use std::path::Path;
 use anyhow::{Result, ensure};
 use tempfile::TempDir;
 use wolfpack_lab::clock::wait_for;
-use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE};
+use wolfpack_lab::lab::{Lab, LabOptions, TIMEOUT};
 use wolfpack_lab::netns;
 use wolfpack_lab::network::Wire;
 use wolfpack_lab::scenarios::Stage;
@@ -48,7 +48,7 @@ fn run(lab: &Lab, line: &str, more: &[&str]) -> Result<String> {
 
 /// Repeats a command until it prints these words, whatever its exit status.
 fn says(lab: &Lab, node: &str, line: &str, words: &str) -> Result<String> {
-    wait_for(&format!("'{line}' on {node} to say \"{words}\""), PATIENCE, || {
+    wait_for(&format!("'{line}' on {node} to say \"{words}\""), TIMEOUT, || {
         let out = lab
             .wolfpack_raw(node, &line.split(' ').collect::<Vec<_>>())
             .map_err(|e| e.to_string())?;

@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use serde_json::Value;
 use tempfile::TempDir;
 use wolfpack_lab::clock::wait_for;
-use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE};
+use wolfpack_lab::lab::{Lab, LabOptions, TIMEOUT};
 use wolfpack_lab::network::Wire;
 use wolfpack_lab::process::Background;
 
@@ -59,7 +59,7 @@ impl Receivers {
             ["received", "log", "notify.log"]
                 .map(|f| fs::read_to_string(self.file(f)).unwrap_or_default())
         };
-        wait_for(words, PATIENCE, || self.titled(words).pop().ok_or_else(|| logs().concat()))
+        wait_for(words, TIMEOUT, || self.titled(words).pop().ok_or_else(|| logs().concat()))
     }
 }
 
@@ -165,7 +165,7 @@ fn a_node_without_quorum_speaks_for_itself_also_after_a_restart() -> Result<()> 
         servers.wait("WARNING: wolfpack-notify does not run on node 'a'")?;
         isolate(lab)?;
         ensure!(servers.wait("ERROR: no quorum")?["node"] == "b");
-        wait_for("its file", PATIENCE, || {
+        wait_for("its file", TIMEOUT, || {
             fs::metadata(servers.file("b.json")).map_err(|e| e.to_string())
         })?;
         drop(notifier);
@@ -218,7 +218,7 @@ fn a_receiver_gets_its_severity_but_nothing_that_is_muted() -> Result<()> {
         run(lab, "database set Notifications/new Channel", &[r#"{"fax":{}}"#])?;
         servers.wait("WARNING: node 'a' is paused")?;
         let to_phone = |words| {
-            wait_for(words, PATIENCE, || {
+            wait_for(words, TIMEOUT, || {
                 servers
                     .titled(words)
                     .into_iter()

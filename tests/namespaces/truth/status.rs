@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use wolfpack_lab::clock::{now_us, wait_for};
-use wolfpack_lab::lab::{LabOptions, PATIENCE};
+use wolfpack_lab::lab::{LabOptions, TIMEOUT};
 use wolfpack_lab::network::Wire;
 
 use crate::{WELL, isolate, on_stage, reconnect, run, says};
@@ -70,7 +70,7 @@ fn the_watcher_sees_a_hung_application_that_has_no_check() -> Result<()> {
         lab.watch_status("site");
         kill(Pid::from_raw(lab.node("a").find(&["wolfpack-demo-app"])?[0]), Signal::SIGSTOP)?;
         let breach =
-            wait_for("a breach", PATIENCE, || lab.check_watchers().err().ok_or_else(String::new))?;
+            wait_for("a breach", TIMEOUT, || lab.check_watchers().err().ok_or_else(String::new))?;
         ensure!(format!("{breach:#}").contains("said that all is well"), "{breach:#}");
         Ok(())
     })

@@ -52,7 +52,7 @@ fn an_update_takes_one_drained_node_at_a_time_and_stops_at_a_failure() -> Result
         let mut command = std::process::Command::new(&lab.binaries.cli);
         command.env("WOLFPACK_SOCKET", lab.node("a").socket()).args(UPDATE.split(' ')).arg(slow);
         let terminal = Background::start(&mut command, &files.path().join("log"))?;
-        wolfpack_lab::clock::wait_for("the command", wolfpack_lab::lab::PATIENCE, || {
+        wolfpack_lab::clock::wait_for("the command", wolfpack_lab::lab::TIMEOUT, || {
             if updated().lines().count() == 4 { Ok(()) } else { Err(updated()) }
         })?;
         drop((terminal, b));

@@ -11,7 +11,7 @@ use nix::sched::{CloneFlags, setns};
 use wolfpack_lab::lab::{Lab, cluster_address};
 use wolfpack_lab::netns::Netns;
 use wolfpack_lab::network::Wire;
-use wolfpack_lab::replicated::{PATIENCE, run};
+use wolfpack_lab::replicated::{TIMEOUT, run};
 use wolfpack_lab::scenarios::Stage;
 use wolfpack_lab::servers::{self, ADDRESS_V6, balancer};
 
@@ -89,7 +89,7 @@ fn ask(mut stream: &TcpStream) -> io::Result<u8> {
 fn open(to: &[IpAddr]) -> Result<Vec<(TcpStream, u8)>> {
     let one = |&ip| {
         let stream = TcpStream::connect_timeout(&SocketAddr::new(ip, 80), BRIEF)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         Ok(ask(&stream).map(|host| (stream, host))?)
     };
     to.iter().cycle().take(40).map(one).collect()

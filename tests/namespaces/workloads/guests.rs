@@ -11,7 +11,7 @@ use wolfpack_lab::guest::Seen;
 use wolfpack_lab::lab::Lab;
 use wolfpack_lab::libvirt::{Hosts, domain};
 use wolfpack_lab::network::Wire;
-use wolfpack_lab::replicated::{PATIENCE, run};
+use wolfpack_lab::replicated::{TIMEOUT, run};
 use wolfpack_types::objects::ResourceState;
 
 use crate::{eventually, on_stage, run_all, says};
@@ -208,7 +208,7 @@ fn start_with_slow_disk(lab: &Lab) -> Result<()> {
 }
 
 fn reach(lab: &Lab, moment: Moment) -> Result<()> {
-    wait_for("a step of the move", PATIENCE, || {
+    wait_for("a step of the move", TIMEOUT, || {
         std::thread::sleep(Duration::from_millis(5));
         let status = lab.status("a").map_err(|e| e.to_string())?;
         moment(&status).then_some(()).ok_or_else(|| format!("{:?}", status.groups))

@@ -17,7 +17,7 @@ use wolfpack_lab::clock::wait_for;
 use wolfpack_lab::lab::{Lab, LabOptions};
 use wolfpack_lab::netns;
 use wolfpack_lab::process::Background;
-use wolfpack_lab::replicated::{PATIENCE, run};
+use wolfpack_lab::replicated::{TIMEOUT, run};
 use wolfpack_lab::scenarios::Stage;
 
 /// `needs`: a file of the package that the test uses.
@@ -37,7 +37,7 @@ fn on_stage(nodes: u8, needs: &str, test: impl FnOnce(&mut Stage<'_>) -> Result<
 }
 
 fn eventually<T>(what: &str, mut look: impl FnMut() -> Result<T>) -> Result<T> {
-    wait_for(what, PATIENCE, || {
+    wait_for(what, TIMEOUT, || {
         look()
             .map_err(|e| format!("{e:#}"))
             .inspect_err(|_| std::thread::sleep(Duration::from_millis(200)))

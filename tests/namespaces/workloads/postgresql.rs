@@ -84,7 +84,7 @@ fn until_logged(
     let before = logged(lab, node, words);
     cause(lab)?;
     let has_logged = || (logged(lab, node, words) > before).then_some(()).ok_or_else(String::new);
-    wolfpack_lab::clock::wait_for(words, wolfpack_lab::replicated::PATIENCE, has_logged)
+    wolfpack_lab::clock::wait_for(words, wolfpack_lab::replicated::TIMEOUT, has_logged)
 }
 
 fn alone(lab: &Lab) -> Result<&'static str> {
@@ -116,7 +116,7 @@ fn interrupt_rebuild(lab: &mut Lab, node: &str) -> Result<()> {
     lab.power_on(node)?;
     let data = lab.node(node).own_files().join("data");
     let stamp = data.join(if node == "a" { "wolfpack-copy.1" } else { "wolfpack-copy.2" });
-    wolfpack_lab::clock::wait_for("a rebuild", wolfpack_lab::replicated::PATIENCE, || {
+    wolfpack_lab::clock::wait_for("a rebuild", wolfpack_lab::replicated::TIMEOUT, || {
         if stamp.exists() { Err("the copy has its stamp".into()) } else { Ok(()) }
     })?;
     lab.power_cut(node).map(drop)

@@ -30,7 +30,7 @@ enum Task {
 }
 
 /// How long a task may be without an answer before it is put again.
-const PATIENCE: Duration = Duration::from_secs(12);
+const TIMEOUT: Duration = Duration::from_secs(12);
 
 /// With more nodes than this the administrators hurry at the end.
 const MANY: usize = 8;
@@ -179,7 +179,7 @@ impl Admin {
 impl Cluster {
     /// The administrators look what is to be done, and look again later.
     pub(crate) fn administer(&mut self) {
-        let again = |since| self.now > since + nanos(PATIENCE);
+        let again = |since| self.now > since + nanos(TIMEOUT);
         if self.admin.insisted.is_some_and(again)
             && self.admin.is_done()
             && !crate::liveness::groups_online(self)
@@ -205,7 +205,7 @@ impl Cluster {
     fn next_task(&mut self) {
         if let Some((_, whom, since)) = self.admin.under_way {
             let gone = self.instance(whom.node) != Some(whom);
-            if !gone && self.now < since + nanos(PATIENCE) {
+            if !gone && self.now < since + nanos(TIMEOUT) {
                 return;
             }
             self.admin.under_way = None;

@@ -86,7 +86,7 @@ impl Cluster {
         let members = Members::from([member(from), member(you)]);
         Some(match word {
             0 => PeerMessage::Contacts(vec![elsewhere(NodeId::new(1).ok()?)]),
-            1 => PeerMessage::Prepare { ballot, members, forces, patience: 0, cause: None },
+            1 => PeerMessage::Prepare { ballot, members, forces, doublings: 0, cause: None },
             2 => {
                 let view = View {
                     ballot,

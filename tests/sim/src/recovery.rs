@@ -14,7 +14,7 @@ use crate::oracle::InstanceFacts;
 /// They ask again, as often, where it did not come about.
 const TRIES: u64 = 5;
 /// The wait for the leases of the dead, and for all that are heard to answer.
-const PATIENCE: Duration = Duration::from_secs(45);
+const TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Whether a part of the cluster still goes on: what was lost need not be what it lives on.
 #[must_use]
@@ -38,7 +38,7 @@ pub fn force(cluster: &mut Cluster) -> Result<bool, Violation> {
         let dead = down.filter(is_named).map(name_of).collect();
         cluster.ask(who, u64::MAX - attempt, Request::QuorumForce { dead });
         let step = cluster.params.times.heartbeat;
-        if cluster.run_while_not(PATIENCE, step, is_forced) {
+        if cluster.run_while_not(TIMEOUT, step, is_forced) {
             cluster.tally.forced += 1;
             return Ok(true);
         }

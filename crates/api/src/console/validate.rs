@@ -15,7 +15,7 @@ use crate::problem::{Kind, Problem};
 /// Beside the socket of the service.
 const SOCKET: &str = "validate.sock";
 /// As `RuntimeMaxSec=` of the unit.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const REPORT_MAX: u64 = 16 << 20;
 
 pub(super) fn validate(context: &Context, _: &Call) -> Result<Answer, Problem> {
@@ -28,7 +28,7 @@ pub(super) fn validate(context: &Context, _: &Call) -> Result<Answer, Problem> {
 
 fn read(socket: &Path) -> io::Result<Value> {
     let stream = UnixStream::connect(socket)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     let mut line = String::new();
     BufReader::new(stream.take(REPORT_MAX)).read_line(&mut line)?;
     let report = serde_json::from_str::<Value>(&line).ok().filter(|r| r["findings"].is_array());

@@ -27,7 +27,7 @@ use crate::tls::{self, Basis, Certificates};
 
 pub(super) const TOKEN: &str = "wolfpack_0123456789abcdef";
 /// Only ends what hangs.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 type Asked = Arc<Mutex<Vec<wolfpack_admin::call::Call>>>;
 type Tls = StreamOwned<ClientConnection, TcpStream>;
@@ -67,7 +67,7 @@ impl Lab {
             authority::make("demo", Authority { scope, ..Authority::default() }).unwrap();
         let access = watch::Sender::new(None);
         let feed = Arc::new(Feed::new());
-        let service = Service::new(&socket, PATIENCE);
+        let service = Service::new(&socket, TIMEOUT);
         let server = Arc::new(Server::new(service, access.subscribe(), Arc::clone(&feed)));
         let tls = Arc::new(Certificates::new(basis(authority.clone(), None)));
         let served = Arc::clone(&tls);
@@ -162,7 +162,7 @@ impl Lab {
     }
 
     pub(super) fn eventually(&self, holds: impl Fn(&Self) -> bool) {
-        let end = std::time::Instant::now() + PATIENCE;
+        let end = std::time::Instant::now() + TIMEOUT;
         while !holds(self) {
             assert!(std::time::Instant::now() < end, "it never came about");
             thread::sleep(Duration::from_millis(10));
@@ -172,7 +172,7 @@ impl Lab {
     /// A connection that says nothing.
     pub(super) fn connect(&self) -> TcpStream {
         let stream = TcpStream::connect(("127.0.0.1", self.port)).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         stream
     }
 

@@ -16,7 +16,7 @@ use super::lab::{Lab, TOKEN};
 use super::one_group;
 use crate::feed::tests::event;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) fn opening(lab: &Lab, first: First) -> Opening {
     let credentials = Credentials { token: Some(TOKEN.into()), ..Credentials::default() };
@@ -41,7 +41,7 @@ pub(super) fn dial(opening: &Opening) -> (UnixStream, Opened, JoinHandle<io::Res
 fn client(lab: &Lab) -> Client {
     let (stream, opened, _) = dial(&opening(lab, First::Nothing));
     assert!(matches!(opened, Opened::Open { .. }), "{opened:?}");
-    Client::over(stream, Path::new("far"), PATIENCE).unwrap()
+    Client::over(stream, Path::new("far"), TIMEOUT).unwrap()
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn who_hangs_up_is_not_waited_for() {
     let lab = Lab::new(|_| Reply::Event(Box::new(event(1, 7))));
     let (stream, _, serving) = dial(&opening(&lab, First::Nothing));
     let query = EventQuery { follow: true, ..EventQuery::default() };
-    let client = Client::over(stream, Path::new("far"), PATIENCE).unwrap();
+    let client = Client::over(stream, Path::new("far"), TIMEOUT).unwrap();
     let mut events = client.events_where(query).unwrap();
     events.next().unwrap().unwrap();
     assert!(!serving.is_finished());

@@ -238,14 +238,14 @@ fn trouble(s: &ClusterStatus, node: &NodeStatus) -> Option<String> {
     }
 }
 
-/// `patience`: how long nodes may take to listen.
+/// `timeout`: how long nodes may take to listen.
 fn status(
     session: &Session,
     output: &mut Output,
     access: &Access,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<(), Failure> {
-    let end = Instant::now() + patience;
+    let end = Instant::now() + timeout;
     let ApiSettings { enabled, port, names, listen } = &access.api;
     let s = loop {
         let s = session.service().summary()?;

@@ -159,7 +159,7 @@ fn prove(
     name: &str,
     request: &Request,
 ) -> Result<(), Failure> {
-    session.patient(PROOF_TIMEOUT_MIN).ask(request)?;
+    session.waiting_at_least(PROOF_TIMEOUT_MIN).ask(request)?;
     let disk = one(session, name)?;
     let text = format!("disk '{}': {}", clean(name), protection(&disk));
     output.reply(&Reply::Disks { disks: vec![disk], mirrors: Vec::new() }, || text)

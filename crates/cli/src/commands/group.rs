@@ -158,7 +158,7 @@ pub(crate) fn run(session: &Session, output: &mut Output, command: &Group) -> Re
             }
             // The service may first have to make a standby synchronous.
             let switch = if to.is_some() { SWITCH_MAX } else { Duration::ZERO };
-            let session = &session.patient(switch + session.timeout());
+            let session = &session.waiting_at_least(switch + session.timeout());
             let request = Request::GroupMove { group: name.clone(), to: to.clone(), force: *force };
             let goal = Goal::Group(name.clone(), Target::Moved { to: to.clone(), from: None });
             let began = Instant::now();

@@ -21,7 +21,7 @@ use crate::session::Session;
 const TROUBLE: i32 = 255;
 const PACE: Duration = Duration::from_millis(500);
 /// For a group that starts, and a node that cannot tell.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// In the environment of the second process, which becomes the command.
 const IS_JOB: &str = "WOLFPACK_IS_JOB";
 const HELP: &str = "\
@@ -112,7 +112,7 @@ impl IfOwner {
                 Ok(Some(Presence::Unknown)) => "this node has no quorum".into(),
                 Err(why) => why,
             };
-            if began.elapsed() > PATIENCE {
+            if began.elapsed() > TIMEOUT {
                 return Err(why);
             }
             thread::sleep(PACE);

@@ -88,7 +88,7 @@ pub(crate) fn run(session: &Session, output: &mut Output, command: &Key) -> Resu
         Key::Rotate { without } => {
             let request = Request::KeyRotate { without: without.clone() };
             // Three steps on all members.
-            let reply = session.patient(Duration::from_secs(60)).ask(&request)?;
+            let reply = session.waiting_at_least(Duration::from_secs(60)).ask(&request)?;
             rotate::renew_passwords(&session.service())?;
             output.reply(&reply, || {
                 let mut done =

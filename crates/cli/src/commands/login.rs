@@ -19,7 +19,7 @@ use wolfpack_insight::{Service, access, clock};
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
 use crate::output::table::{Table, clean};
-use crate::remote::{Book, Far, Known, PATIENCE, dial};
+use crate::remote::{Book, Far, Known, TIMEOUT, dial};
 use crate::session::Session;
 
 /// Bytes of a token or password at most.
@@ -66,7 +66,7 @@ pub(crate) fn login(session: &Session, output: &mut Output, login: &Login) -> Re
     let fingerprint = None;
     let first = First::Nothing;
     let first = Opening { url: url.clone(), fingerprint, authorities, credentials, first };
-    let (_, (shown, vouched, _)) = dial(&first, PATIENCE)?;
+    let (_, (shown, vouched, _)) = dial(&first, TIMEOUT)?;
     if login.ca_file.is_some() && !vouched {
         let what = format!("the authorities of --ca-file do not vouch for {url}");
         let advice =
@@ -80,7 +80,7 @@ pub(crate) fn login(session: &Session, output: &mut Output, login: &Login) -> Re
     let authorities = if vouched { first.authorities } else { None };
     let fingerprint = Some(shown.clone());
     let opening = Opening { fingerprint, authorities, credentials, first: First::LogIn, ..first };
-    let (_, (.., logged_in)) = dial(&opening, PATIENCE)?;
+    let (_, (.., logged_in)) = dial(&opening, TIMEOUT)?;
     let unexpected =
         || Failure::new(Exit::Internal, format!("{url} did not say who has logged in"), "");
     let logged_in = logged_in.ok_or_else(unexpected)?;
@@ -98,8 +98,8 @@ pub(crate) fn login(session: &Session, output: &mut Output, login: &Login) -> Re
         authorities,
         others: Vec::new(),
     };
-    let patience = session.timeout().max(Duration::from_secs(15));
-    let service = Service::behind(Arc::new(Far::to(known.clone())), url, patience);
+    let timeout = session.timeout().max(Duration::from_secs(15));
+    let service = Service::behind(Arc::new(Far::to(known.clone())), url, timeout);
     // The login works without them.
     known.others = others(&service, url).unwrap_or_default();
     let name = match &login.name {
@@ -271,7 +271,7 @@ pub(crate) fn logout(output: &mut Output, name: Option<&str>) -> Result<(), Fail
     }
     book.save()?;
     // A token ends by 'access revoke', a session with this; or by itself soon.
-    if let Err(e) = known.reach(First::LogOut, PATIENCE) {
+    if let Err(e) = known.reach(First::LogOut, TIMEOUT) {
         output.progress(&format!("note: the cluster was not told: {e}"));
     }
     let text = format!("logged out of cluster '{}'", clean(&name));

@@ -20,7 +20,7 @@ use crate::output::table::{Table, clean};
 use crate::session::Session;
 
 /// A notifier gives a receiver 30 s.
-const PATIENCE: Duration = Duration::from_secs(45);
+const TIMEOUT: Duration = Duration::from_secs(45);
 const LOOK: Duration = Duration::from_millis(200);
 const LINE_BYTES_MAX: u64 = 16 << 10;
 
@@ -228,7 +228,7 @@ fn list(session: &Session, output: &mut Output, only: Option<&str>) -> Result<()
 fn test(session: &Session, output: &mut Output, name: &str) -> Result<(), Failure> {
     session.ask(&Request::NotifyTest { name: name.into() })?;
     let silent = session.service().summary()?.notifications.unwrap_or_default().silent;
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TIMEOUT;
     let results = loop {
         let results = receivers::tested(&session.service(), name)?;
         if Instant::now() >= until

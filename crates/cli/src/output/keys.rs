@@ -24,11 +24,11 @@ impl Keys {
     }
 
     /// Waits so long; whether a key has said that it is enough: q, Escape, Ctrl-C, Ctrl-D.
-    pub(crate) fn pressed(&self, patience: Duration) -> bool {
+    pub(crate) fn pressed(&self, timeout: Duration) -> bool {
         let stdin = io::stdin();
-        let patience = Timespec::try_from(patience).ok();
+        let timeout = Timespec::try_from(timeout).ok();
         let mut fds = [PollFd::new(&stdin, PollFlags::IN)];
-        if !matches!(poll(&mut fds, patience.as_ref()), Ok(1..)) {
+        if !matches!(poll(&mut fds, timeout.as_ref()), Ok(1..)) {
             return false;
         }
         let mut keys = [0; 64];

@@ -24,7 +24,7 @@ const ENDING: Duration = Duration::from_secs(10);
 /// The service is asked again so often.
 const PAUSE: Duration = Duration::from_millis(300);
 /// A service that does not run after this time is asked why.
-const START_PATIENCE: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Longer than the limits of the units themselves.
 const SYSTEMD_TIMEOUT: Duration = Duration::from_mins(15);
 
@@ -110,7 +110,7 @@ pub(crate) fn open_door() -> Result<(), Failure> {
 
 /// Waits until the service answers.
 pub(crate) fn wait_service(session: &Session) -> Result<(), Failure> {
-    let end = Instant::now() + START_PATIENCE;
+    let end = Instant::now() + START_TIMEOUT;
     loop {
         match session.ask(&Request::ClusterStatus) {
             Ok(_) => return Ok(()),

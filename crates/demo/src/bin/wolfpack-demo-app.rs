@@ -21,9 +21,9 @@ use wolfpack_lab::record::{RECORD_BYTES, Record, find_newest};
 const RECORD_EVERY: Duration = Duration::from_millis(10);
 const RETRY_EVERY: Duration = Duration::from_millis(50);
 /// How long the disk may take to be there at the start.
-const DISK_PATIENCE: Duration = Duration::from_secs(20);
+const DISK_TIMEOUT: Duration = Duration::from_secs(20);
 /// A client that says nothing for this long is left.
-const CLIENT_PATIENCE: Duration = Duration::from_secs(5);
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
 const SERVERS: u32 = 4;
 
 fn main() -> ExitCode {
@@ -88,7 +88,7 @@ struct Journal {
 
 impl Journal {
     fn open(path: PathBuf, node: String) -> Result<Self, String> {
-        let end = Instant::now() + DISK_PATIENCE;
+        let end = Instant::now() + DISK_TIMEOUT;
         let (disk, newest) = loop {
             match connect(&path) {
                 Ok(found) => break found,
@@ -184,7 +184,7 @@ fn serve(port: u16, node: &str, written: &Arc<AtomicU64>) -> Result<(), String> 
 }
 
 fn answer(mut stream: TcpStream, node: &str, number: u64, records: u64) -> io::Result<()> {
-    stream.set_read_timeout(Some(CLIENT_PATIENCE))?;
+    stream.set_read_timeout(Some(CLIENT_TIMEOUT))?;
     let mut request = [0; 2048];
     let mut len = 0;
     while !request[..len].windows(4).any(|w| w == b"\r\n\r\n") {

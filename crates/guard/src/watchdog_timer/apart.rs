@@ -14,7 +14,7 @@ use super::{Timer, WatchdogError};
 use crate::priority;
 
 /// A driver that takes longer is said to be out of order.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct Apart {
@@ -63,7 +63,7 @@ impl Apart {
     fn order(&self, order: Order) -> Result<(), WatchdogError> {
         let mut seen = lock(&self.seen);
         let waited = boottime().since(seen.since);
-        let late = seen.waiting > 0 && waited >= PATIENCE;
+        let late = seen.waiting > 0 && waited >= TIMEOUT;
         // Feeding may wait for nothing: the next one comes soon.
         if seen.waiting == 0 || !matches!(order, Order::Feed { .. }) {
             if seen.waiting == 0 {

@@ -27,7 +27,7 @@ use wolfpack_types::tree::TreeOp;
 use wolfpack_types::{Incarnation, NodeId};
 
 use super::{Drill, Stage, Subject, client, schedule};
-use crate::goal::{self, Delay, Goal, PATIENCE, resources};
+use crate::goal::{self, Delay, Goal, TIMEOUT, resources};
 use crate::job::{Action, Job, Step};
 use crate::machine;
 use crate::step::Trouble;
@@ -37,7 +37,7 @@ const STAY: Duration = Duration::from_secs(6);
 /// After a failover it has served during the silence, and only the other nodes' events are awaited.
 const STAY_AFTER_FAILOVER: Duration = Duration::from_secs(2);
 /// A node that has just returned may need this long to find its neighbours again.
-const PATIENCE_MIN: Duration = Duration::from_secs(3);
+const TIMEOUT_MIN: Duration = Duration::from_secs(3);
 
 /// Requests that are under way at a move get this long. Then their connections are reset, as a
 /// failover would: a node cannot ask an address while it drains it.
@@ -196,10 +196,10 @@ impl Trial {
         if s.mirrors.iter().any(|mirror| mirror.health == Health::Syncing) {
             self.worked = Instant::now();
         }
-        if self.worked.elapsed() < PATIENCE {
+        if self.worked.elapsed() < TIMEOUT {
             Trouble::NotYet(why)
         } else {
-            Trouble::Failed(format!("after {} s, {why}", PATIENCE.as_secs()))
+            Trouble::Failed(format!("after {} s, {why}", TIMEOUT.as_secs()))
         }
     }
 
@@ -241,9 +241,9 @@ impl Trial {
             return Err(format!("node '{to}' was lost meanwhile").into());
         }
         let drill = drill_of(job)?;
-        let (stay, patience) = match drill.silenced {
-            Some(_) => (STAY_AFTER_FAILOVER, drill.patience().max(PATIENCE_MIN)),
-            None => (STAY, drill.patience()),
+        let (stay, timeout) = match drill.silenced {
+            Some(_) => (STAY_AFTER_FAILOVER, drill.timeout().max(TIMEOUT_MIN)),
+            None => (STAY, drill.timeout()),
         };
         let before = drill.baselines.get(&group.name).cloned().unwrap_or_default();
         let looked = Instant::now();
@@ -257,14 +257,14 @@ impl Trial {
             Sight::Prepares(what) => Err(Trouble::NotYet(what)),
             Sight::Drains(addresses) => {
                 let mut progress = "this node still drains the address".to_owned();
-                if self.down_since.get_or_insert(looked).elapsed() >= DRAIN_MAX.min(patience / 2)
+                if self.down_since.get_or_insert(looked).elapsed() >= DRAIN_MAX.min(timeout / 2)
                     && let Err(e) = addresses.into_iter().try_for_each(Undelivered::abort_all_at)
                 {
                     progress += &format!(", and cannot end that: {e}");
                 }
                 Err(Trouble::NotYet(progress))
             }
-            Sight::Down(why) if self.down_since.get_or_insert(looked).elapsed() < patience => {
+            Sight::Down(why) if self.down_since.get_or_insert(looked).elapsed() < timeout => {
                 self.serving_since = None;
                 Err(Trouble::NotYet(why))
             }

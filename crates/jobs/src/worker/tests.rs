@@ -71,7 +71,7 @@ fn stopped_in_a_round(changed: u64) -> Vec<String> {
         }
     });
     let mut worker = Worker {
-        service: Service::new(&socket, PATIENCE),
+        service: Service::new(&socket, TIMEOUT),
         directory: directory.path().into(),
         attempt: None,
         quiet: None,

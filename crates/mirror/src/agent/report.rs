@@ -105,8 +105,8 @@ impl Reports {
                 ..r.clone()
             };
             let spent = now.since(*when);
-            let patience = if moving { PROGRESS } else { APART };
-            if said == report || (amounts(said) == amounts(report) && spent < patience) {
+            let timeout = if moving { PROGRESS } else { APART };
+            if said == report || (amounts(said) == amounts(report) && spent < timeout) {
                 return None;
             }
             let copied = said.differing_bytes.saturating_sub(report.differing_bytes);

@@ -75,7 +75,7 @@ impl Door for Joining {
 fn no_round_works_with_records_from_before_its_node_joined() {
     let service = Joining::default();
     let door = Arc::new(service.clone());
-    let mut agent = Agent::new(Service::behind(door, "mock", PATIENCE), Ledger::default());
+    let mut agent = Agent::new(Service::behind(door, "mock", TIMEOUT), Ledger::default());
     for start in ["first start", "restart between two rounds"] {
         service.has_joined.store(false, Ordering::SeqCst);
         agent.round().unwrap();

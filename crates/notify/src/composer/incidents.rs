@@ -20,7 +20,7 @@ use crate::message::{Kind, Message};
 /// The events of other nodes arrive within this time.
 const SETTLE: Duration = Duration::from_secs(2);
 /// A failure whose groups are not back is reported after this time.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// A restore puts an old ledger in force: what happened since is no news.
 const NEWS_US: u64 = clock::DAY_SECONDS * clock::SECOND;
 /// A node that has yielded joins again within this time.
@@ -68,12 +68,12 @@ pub(crate) fn report(
             i.failures().any(|e| Duration::from_micros(wall_us.abs_diff(e.wall_us)) < SETTLE);
         !i.torn && !crashes && is_over(i, &groups)
     };
-    let patience = match new.iter().all(is_settled) {
+    let timeout = match new.iter().all(is_settled) {
         true => SETTLE,
-        false if new.iter().any(|i| i.torn || i.failures().next().is_some()) => PATIENCE,
+        false if new.iter().any(|i| i.torn || i.failures().next().is_some()) => TIMEOUT,
         false => STARTS,
     };
-    if now.since(since) < patience {
+    if now.since(since) < timeout {
         return Some(since);
     }
     for incident in

@@ -13,7 +13,7 @@ pub(crate) use wolfpack_jobs::survey::places::is_shared;
 use super::state;
 use crate::needs::{State, aspect};
 
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
 pub(crate) struct Mounts {
@@ -58,7 +58,7 @@ impl Mounts {
         let (tell, answer) = channel();
         let asked = point.clone();
         thread::spawn(move || tell.send(statvfs(&asked).is_ok()));
-        let works = answer.recv_timeout(PATIENCE);
+        let works = answer.recv_timeout(TIMEOUT);
         if works.is_err() {
             self.hung.insert(point, answer);
         }

@@ -12,7 +12,7 @@ use wolfpack_replica::control::Setup;
 
 use super::attributes::{Attribute, BANNED, score_name};
 use crate::cluster::{Cluster, View};
-use crate::process::{PATIENCE, Stopwatch};
+use crate::process::{Stopwatch, TIMEOUT};
 
 /// Agents ask `crm_node` for the name of the node only if there is a `pacemakerd`.
 pub(crate) const NAMES: [&str; 8] = [
@@ -94,7 +94,7 @@ fn with_cluster<T>(setup: &Setup, work: impl Fn(&mut Cluster<'_>) -> Result<T>) 
     let mut time = Stopwatch::default();
     loop {
         match cluster.read().and_then(|()| work(&mut cluster)) {
-            Err(_) if time.elapsed() < PATIENCE => std::thread::sleep(Duration::from_millis(100)),
+            Err(_) if time.elapsed() < TIMEOUT => std::thread::sleep(Duration::from_millis(100)),
             outcome => return outcome,
         }
     }

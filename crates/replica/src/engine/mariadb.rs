@@ -20,7 +20,7 @@ use super::{
     Audit, Engine, Finding, Keeps, LOGIN, LOOK, Look, Site, field, listen, number, series,
 };
 use crate::cluster::Peer;
-use crate::process::{self, END, PATIENCE, Session, Stopwatch, end, output, wait};
+use crate::process::{self, END, Session, Stopwatch, TIMEOUT, end, output, wait};
 
 /// By itself the primary would stop waiting after 10 s (R3). A server that starts as a semi-synchronous
 /// standby may cut its log, although it may have acknowledged those commits alone.
@@ -179,7 +179,7 @@ impl<'a> Mariadb<'a> {
         }
         eprintln!("forgetting the upkeep that was logged on this standby");
         let reset = "STOP SLAVE SQL_THREAD; RESET MASTER; START SLAVE SQL_THREAD";
-        self.sql(reset, PATIENCE).map(|_| true)
+        self.sql(reset, TIMEOUT).map(|_| true)
     }
 
     /// A standby that may have skipped rows stops receiving, so that it is outdated and then cloned.
@@ -336,7 +336,7 @@ impl Engine for Mariadb<'_> {
         } else {
             "SELECT @@have_ssl = 'YES' AS tls"
         };
-        let tls = number(&self.sql(tls, PATIENCE)?, "tls");
+        let tls = number(&self.sql(tls, TIMEOUT)?, "tls");
         let host = source.ip();
         let port = source.port();
         let password = self.site.password();
@@ -347,7 +347,7 @@ impl Engine for Mariadb<'_> {
              master_heartbeat_period = 1, master_delay = 0, master_ssl = {tls}, \
              master_ssl_verify_server_cert = 0; START SLAVE"
         );
-        self.sql(&change, PATIENCE).map(|_| self.follows = true)
+        self.sql(&change, TIMEOUT).map(|_| self.follows = true)
     }
 
     /// Threads that have stopped without an error are left to the person or backup that has stopped them.
@@ -367,16 +367,16 @@ impl Engine for Mariadb<'_> {
     }
 
     fn catch_up(&mut self) -> Result<()> {
-        self.sql(END_READERS, PATIENCE)?;
+        self.sql(END_READERS, TIMEOUT)?;
         // A backup may have stopped the SQL thread. Once both have stopped, a start deletes the relay log.
         if !["", "No"]
-            .contains(&field(&self.sql("SHOW SLAVE STATUS", PATIENCE)?, "Slave_IO_Running"))
+            .contains(&field(&self.sql("SHOW SLAVE STATUS", TIMEOUT)?, "Slave_IO_Running"))
         {
-            self.sql("START SLAVE SQL_THREAD", PATIENCE)?;
+            self.sql("START SLAVE SQL_THREAD", TIMEOUT)?;
         }
-        self.sql("STOP SLAVE IO_THREAD", PATIENCE)?;
+        self.sql("STOP SLAVE IO_THREAD", TIMEOUT)?;
         loop {
-            let state = self.sql("SHOW SLAVE STATUS", PATIENCE)?;
+            let state = self.sql("SHOW SLAVE STATUS", TIMEOUT)?;
             ensure!(
                 number(&state, "Last_SQL_Errno") == 0,
                 "it cannot apply all that it has received"
@@ -384,21 +384,21 @@ impl Engine for Mariadb<'_> {
             let applied =
                 format!("SELECT MASTER_GTID_WAIT('{}', 1) AS waited", field(&state, "Gtid_IO_Pos"));
             if field(&state, "Slave_SQL_Running") != "Yes"
-                || field(&self.sql(&applied, PATIENCE)?, "waited") == "0"
+                || field(&self.sql(&applied, TIMEOUT)?, "waited") == "0"
             {
                 return Ok(());
             }
             self.site.is_still_wanted()?;
-            self.sql(END_READERS, PATIENCE)?;
+            self.sql(END_READERS, TIMEOUT)?;
         }
     }
 
     fn promote(&mut self, _: &mut Child) -> Result<Option<NodeId>> {
         self.is_primary = true;
         let open = "STOP SLAVE; RESET SLAVE ALL; SET GLOBAL rpl_semi_sync_slave_enabled = 0, GLOBAL read_only = 0";
-        self.sql(open, PATIENCE)?;
+        self.sql(open, TIMEOUT)?;
         // Clients need no standby, and the audit tries again.
-        if let Err(e) = self.sql(&self.login_statement(), PATIENCE) {
+        if let Err(e) = self.sql(&self.login_statement(), TIMEOUT) {
             eprintln!("the login of the standbys cannot be written: {e:#}");
         }
         Ok(None)
@@ -408,7 +408,7 @@ impl Engine for Mariadb<'_> {
         self.waits = standby.is_some();
         self.sql(
             &format!("SET GLOBAL rpl_semi_sync_master_enabled = {}", standby.is_some()),
-            PATIENCE,
+            TIMEOUT,
         )
         .map(drop)
     }
@@ -449,7 +449,7 @@ impl Engine for Mariadb<'_> {
         let is_quiet = !self.is_primary || self.sql("SET GLOBAL read_only = 1", limit).is_ok();
         end(
             server,
-            &[(Signal::SIGTERM, limit), (Signal::SIGKILL, PATIENCE)][usize::from(!is_quiet)..],
+            &[(Signal::SIGTERM, limit), (Signal::SIGKILL, TIMEOUT)][usize::from(!is_quiet)..],
         )
     }
 

@@ -29,7 +29,7 @@ use super::{
     Audit, Engine, Finding, Keeps, LOGIN, LOOK, Look, Site, Wishes, field, listen, number,
 };
 use crate::cluster::Peer;
-use crate::process::{END, PATIENCE, Session, Stopwatch, end, output};
+use crate::process::{END, Session, Stopwatch, TIMEOUT, end, output};
 
 /// After a crash of one backend the server would otherwise return as a primary (R1).
 const FIXED: [&str; 3] = ["restart_after_crash=off", "hot_standby=on", "wal_log_hints=on"];
@@ -389,7 +389,7 @@ impl Engine for Postgresql<'_> {
         self.write_login()?;
         self.reload()?;
         if !self.recovers {
-            self.sql(&self.login_statement(), PATIENCE)?;
+            self.sql(&self.login_statement(), TIMEOUT)?;
         }
         Ok(())
     }
@@ -491,7 +491,7 @@ impl Engine for Postgresql<'_> {
         if !backlog.is_empty() {
             self.reload()?;
         }
-        self.sql(&self.login_statement(), PATIENCE).map(|_| self.standby)
+        self.sql(&self.login_statement(), TIMEOUT).map(|_| self.standby)
     }
 
     /// Before it opens for writes, a standby removes this file, and a resumed primary rewrites its control
@@ -548,7 +548,7 @@ impl Engine for Postgresql<'_> {
         // Until a server has set its handlers, it ignores the signal if its parents do.
         let mut signals: Vec<_> =
             (0..limit.as_secs()).map(|_| (Signal::SIGINT, Duration::from_secs(1))).collect();
-        signals.push((Signal::SIGQUIT, PATIENCE));
+        signals.push((Signal::SIGQUIT, TIMEOUT));
         end(server, &signals)
     }
 

@@ -23,7 +23,7 @@ use self::settings::Settings;
 use super::{Engine, Finding, Keeps, LOGIN, LOOK, Look, Site, field, listen, number, series};
 use crate::cluster::Peer;
 use crate::copy::note::Log;
-use crate::process::{END, PATIENCE, Session, Stopwatch, end, output};
+use crate::process::{END, Session, Stopwatch, TIMEOUT, end, output};
 
 /// A standby that has been silent for so many seconds is no longer good.
 const SILENCE_S: u64 = 3;
@@ -375,7 +375,7 @@ impl Engine for Redis<'_> {
         let mut time = Stopwatch::default();
         if self.order(&pause).is_err() {
             // No client is served during a script, so the wait costs nothing.
-            while time.elapsed() < 2 * PATIENCE && self.runs_script() {
+            while time.elapsed() < 2 * TIMEOUT && self.runs_script() {
                 std::thread::sleep(Duration::from_millis(100));
             }
             self.order(&pause)?;
@@ -392,9 +392,9 @@ impl Engine for Redis<'_> {
         // The primary learns its standbys' offsets only once a second.
         let mut session = Session::default();
         let question = format!("INFO replication\nECHO {END}");
-        let patience = limit.min(Duration::from_secs(SILENCE_S));
+        let timeout = limit.min(Duration::from_secs(SILENCE_S));
         while time.elapsed() < limit
-            && let Ok(theirs) = session.ask(self.client(address, &[]), &question, patience)
+            && let Ok(theirs) = session.ask(self.client(address, &[]), &question, timeout)
         {
             if field(&theirs, "master_replid") == history && offset(&theirs) >= offset(&own) {
                 return Ok(true);
@@ -419,8 +419,8 @@ impl Engine for Redis<'_> {
     /// A server without persistence saves too, because its copy may be the only one.
     fn stop(&mut self, server: &mut Child, _: Duration) -> Result<()> {
         // The server ignores the signal while it writes its first append-only file.
-        let mut signals = vec![(Signal::SIGTERM, PATIENCE / 10); 80];
-        signals.push((Signal::SIGKILL, PATIENCE));
+        let mut signals = vec![(Signal::SIGTERM, TIMEOUT / 10); 80];
+        signals.push((Signal::SIGKILL, TIMEOUT));
         end(server, &signals)
     }
 

@@ -32,13 +32,13 @@ use wolfpack_types::condition::{Concern, ConcernKind};
 use wolfpack_types::monitor::{OnlineMode, ResourceSpec};
 
 use super::checked::{self, HealthCheck};
-use super::{Context, KILL_PATIENCE, lock};
+use super::{Context, KILL_TIMEOUT, lock};
 
 /// How often an application that is being ended is looked at.
 const LOOK: Duration = Duration::from_millis(5);
 
 /// How long one attempt to end waits for a client whose work is a daemon's; others follow.
-const CLIENT_PATIENCE: Duration = Duration::from_secs(4);
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Opens a resource.
 ///
@@ -103,7 +103,7 @@ impl End {
     /// Has a client pass on that the work is to end: as long as it lives, that has not ended.
     fn wait_for(&self, client: &str) -> Result<(), Fault> {
         let processes = self.processes();
-        let until = boottime() + CLIENT_PATIENCE;
+        let until = boottime() + CLIENT_TIMEOUT;
         processes.signal(Signal::SIGTERM);
         while processes.any() {
             if boottime() >= until {
@@ -124,7 +124,7 @@ impl Terminator for End {
             self.wait_for(client)?;
         }
         self.processes()
-            .kill(boottime() + KILL_PATIENCE)
+            .kill(boottime() + KILL_TIMEOUT)
             .map_err(|left| Fault(format!("SIGKILL did not stop {}", left.join(", "))))
     }
 }

@@ -118,7 +118,7 @@ fn virsh(
 }
 
 /// Waits out a regroup, or `wolfpack-guests`.
-fn patiently<T>(
+fn with_retries<T>(
     authority: &dyn Authority,
     attempt: impl Fn() -> Result<Option<T>, Fault>,
 ) -> Result<T, Fault> {
@@ -225,7 +225,7 @@ impl VirtualMachine {
         let config = &self.context.setup.config;
         let stored = Stored::new(&config.run_dir, &self.files.id);
         let is_replaced =
-            patiently(authority, || Ok(stored.replace(former, new, &config.name).ok()))?;
+            with_retries(authority, || Ok(stored.replace(former, new, &config.name).ok()))?;
         Ok(is_replaced.then_some(()).ok_or("another node has changed its record meanwhile")?)
     }
 
@@ -238,9 +238,9 @@ impl VirtualMachine {
 
     fn start(&mut self, authority: &dyn Authority) -> Result<(), Fault> {
         let files = self.files.clone();
-        let _lock = patiently(authority, || files.lock().map_err(fault))?;
+        let _lock = with_retries(authority, || files.lock().map_err(fault))?;
         let stored = Stored::new(&self.context.setup.config.run_dir, &files.id);
-        let record = patiently(authority, || Ok(stored.record().ok()))?;
+        let record = with_retries(authority, || Ok(stored.record().ok()))?;
         let claim = new_record(Stage::Runs).map_err(fault)?;
         let receipt = if files.qemu().is_some() && files.has_disks_of(&self.properties.domain) {
             files.receipt()

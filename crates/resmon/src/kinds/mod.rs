@@ -76,7 +76,7 @@ const BUILT_IN: [(&str, Open); 14] = [
 ];
 
 /// How long SIGKILL may take before it is said that something does not end.
-const KILL_PATIENCE: Duration = Duration::from_secs(5);
+const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What all resources of a monitor share.
 #[derive(Debug)]

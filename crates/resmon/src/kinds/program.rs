@@ -20,7 +20,7 @@ use wolfpack_supervision::processes::Processes;
 use wolfpack_types::monitor::ResourceSpec;
 use wolfpack_types::{Instant, ResourceId};
 
-use super::{Context, KILL_PATIENCE, lock};
+use super::{Context, KILL_TIMEOUT, lock};
 
 /// How long the program may take to end the resource in order, and how long once all its processes are
 /// dead: both together stay below the time after which the service asks again.
@@ -149,7 +149,7 @@ impl End {
 
     fn kill(&self, how: &How) -> Result<(), Fault> {
         self.processes(how)
-            .kill(boottime() + KILL_PATIENCE)
+            .kill(boottime() + KILL_TIMEOUT)
             .map_err(|left| Fault(format!("SIGKILL did not stop {}", left.join(", "))))
     }
 }

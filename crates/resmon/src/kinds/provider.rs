@@ -29,11 +29,10 @@ pub(super) fn open(
 ) -> Result<Box<dyn ResourceType>, Fault> {
     let properties = provider_address::read(&spec.properties).map_err(|e| Fault::of(&e))?;
     let script = Script::new(properties, &context.setup.config.name, &spec.group)?;
-    let patience =
-        PENDING_MAX.min(Duration::from_millis(spec.policy.pending_timeout_ms.into()) / 2);
+    let timeout = PENDING_MAX.min(Duration::from_millis(spec.policy.pending_timeout_ms.into()) / 2);
     Ok(Box::new(ProviderAddress {
         shared: Arc::new(Shared { script, context, state: Mutex::default() }),
-        patience,
+        timeout,
         pending_until: Instant::ZERO,
     }))
 }
@@ -87,7 +86,7 @@ impl Script {
 
 struct ProviderAddress {
     shared: Arc<Shared>,
-    patience: Duration,
+    timeout: Duration,
     pending_until: Instant,
 }
 
@@ -186,7 +185,7 @@ impl ResourceType for ProviderAddress {
         let shared = Arc::clone(&self.shared);
         let (running, stopped) = bounded(0);
         *lock(&shared.state) = State { running: Some(running), ..State::default() };
-        self.pending_until = boottime() + self.patience;
+        self.pending_until = boottime() + self.timeout;
         let first = if mode == OnlineMode::Restore { Verb::Get } else { Verb::Set };
         let thread = std::thread::Builder::new().name("provider".into());
         thread.spawn(move || shared.steer(first, &stopped)).map(drop).map_err(|e| Fault::of(&e))

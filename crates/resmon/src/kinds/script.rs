@@ -76,7 +76,7 @@ impl GenericScript {
     }
 
     /// For `terminate`, which the guard may run when there is no monitor; zero means no limit.
-    fn patience(&self) -> Duration {
+    fn timeout(&self) -> Duration {
         let ms = self.spec.policy.pending_timeout_ms;
         if ms == 0 { UNLIMITED } else { Duration::from_millis(ms.into()) }
     }
@@ -138,7 +138,7 @@ impl ResourceType for GenericScript {
         let fit = runnable(&self.properties.script);
         self.unfit = fit.is_err();
         fit?;
-        let end = self.action("terminate", self.patience());
+        let end = self.action("terminate", self.timeout());
         let cgroup = self.context.cgroup_of(&self.spec)?;
         self.end.set(end.clone(), cgroup.clone());
         self.context.record(&self.spec, Held::Program { end, cgroup })?;

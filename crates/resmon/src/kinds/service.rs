@@ -30,8 +30,8 @@ use wolfpack_supervision::systemd::components::{self, Component, Resources};
 use wolfpack_supervision::systemd::interruption::{CRASHES_MAX, Crashes, Interruption, Stage};
 use wolfpack_supervision::systemd::permits::{self, Permits};
 use wolfpack_supervision::systemd::pin::Pin;
-use wolfpack_supervision::systemd::{self, BUS, State, Unit, drop_in, patiently, sessions};
-use wolfpack_supervision::tag::{self, ESCAPEE_PATIENCE};
+use wolfpack_supervision::systemd::{self, BUS, State, Unit, drop_in, sessions, with_retries};
+use wolfpack_supervision::tag::{self, ESCAPEE_TIMEOUT};
 use wolfpack_supervision::{sys, tree};
 use wolfpack_types::condition::{Concern, ConcernKind};
 use wolfpack_types::monitor::{OnlineMode, PREPARATION_MAX, ResourceSpec};
@@ -44,7 +44,7 @@ use super::program::End;
 use crate::delegation;
 
 /// How long the journal may hold up the report of a failure.
-const JOURNAL_PATIENCE: Duration = Duration::from_secs(2);
+const JOURNAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a start waits for the unit's own restarts.
 const RETRIES_MAX: Duration = Duration::from_secs(30);
@@ -485,7 +485,7 @@ impl ResourceType for GenericService {
         let is_adopted = drop_in::exists(&self.name);
         // Otherwise systemd loads the unit anew for each request.
         let mut pin = Pin::new(&self.name);
-        let unit = patiently(&wait, || Self::unit(&self.name));
+        let unit = with_retries(&wait, || Self::unit(&self.name));
         self.unfit = unit.is_err();
         let (unit, mut state) = unit?;
         if !is_adopted {
@@ -495,13 +495,13 @@ impl ResourceType for GenericService {
             drop(pin);
             pin = Pin::new(&self.name);
         }
-        state = patiently(&wait, || self.adopt(state.clone(), drop_in::write))?;
-        let started = patiently(&wait, || self.started_by(&state));
+        state = with_retries(&wait, || self.adopt(state.clone(), drop_in::write))?;
+        let started = with_retries(&wait, || self.started_by(&state));
         self.unfit = started.is_err();
         let started = started?;
         self.job_remains = started.as_ref().is_some_and(|job| job.remains && job.has_stop_command);
         let mut service = started.clone().unwrap_or_else(|| state.clone());
-        self.components = patiently(&wait, || {
+        self.components = with_retries(&wait, || {
             components::of(&service, || {
                 loop {
                     match self.resources() {
@@ -514,10 +514,10 @@ impl ResourceType for GenericService {
         let components = Vec::from_iter(self.components.iter().map(|c| c.state.clone()));
         let why = [&service].into_iter().chain(&components).find_map(delegation::of_service);
         self.is_outside = self.declare_outside(why, authority)?;
-        let activators = patiently(&wait, || systemd::activators_of(&service))?;
+        let activators = with_retries(&wait, || systemd::activators_of(&service))?;
         self.has_activators = started.is_none() && !activators.is_empty();
         for part in self.components.iter().chain(&activators) {
-            patiently(&wait, || self.adopt_component(part))?;
+            with_retries(&wait, || self.adopt_component(part))?;
         }
         let own = started.iter().chain([&state]).chain(activators.iter().map(|a| &a.state));
         self.own = own.clone().map(|unit| unit.id.clone()).collect();
@@ -525,7 +525,7 @@ impl ResourceType for GenericService {
         // A unit that the guard has killed restarts in vain until it reaches its start limit.
         let limited = all.iter().filter(|unit| unit.restarts || unit.active == "failed");
         let limited = Vec::from_iter(limited.map(|unit| unit.id.clone()));
-        patiently(&wait, || self.record(&service))?;
+        with_retries(&wait, || self.record(&service))?;
         self.end.touch();
         // Without its permit, a former monitor has not come as far as the start.
         let was_started = self.permits.path(&state.id).exists();
@@ -537,7 +537,7 @@ impl ResourceType for GenericService {
         if (runs || works) && mode != OnlineMode::Restore {
             // Started by hand: perhaps before its disk was there.
             tracing::warn!(resource = self.spec.name, "it is stopped before it is started");
-            patiently(&wait, || self.stop(&shared, &wait))?;
+            with_retries(&wait, || self.stop(&shared, &wait))?;
             // Its `Slice=` may have changed since that start.
             service.cgroup.clear();
             self.record(&service)?;
@@ -553,9 +553,9 @@ impl ResourceType for GenericService {
             }
             authority.remaining()?;
             for activator in &activators {
-                patiently(&wait, || Unit::load(&activator.state.id)?.start())?;
+                with_retries(&wait, || Unit::load(&activator.state.id)?.start())?;
             }
-            patiently(&wait, || unit.start())?;
+            with_retries(&wait, || unit.start())?;
             crate::monitor::make_way();
             state = self.await_start(&unit, &wait)?;
             for unit in started.iter().chain([&state]).chain(&components) {
@@ -569,7 +569,7 @@ impl ResourceType for GenericService {
         if self.interruption.is_none() {
             self.health(&state)?;
         }
-        let why = patiently(&wait, || {
+        let why = with_retries(&wait, || {
             delegation::of_running(&state, components.iter(), self.cgroup.as_ref())
         })?;
         if self.declare_outside(why, authority)? {
@@ -604,14 +604,14 @@ impl ResourceType for GenericService {
             }
             wait(span)
         };
-        let state = patiently(&wait, || self.stop(&BTreeSet::new(), &drain))?;
+        let state = with_retries(&wait, || self.stop(&BTreeSet::new(), &drain))?;
         if state.is_active() {
             return Err("systemd has not stopped it".into());
         }
         if self.cgroup.as_ref().is_some_and(|cgroup| !tag::known_escapees_of(cgroup).is_empty()) {
             let processes = Processes::new(self.spec.id, None, self.cgroup.clone());
             let asked = processes.signal(Signal::SIGTERM);
-            let until = boottime() + ESCAPEE_PATIENCE;
+            let until = boottime() + ESCAPEE_TIMEOUT;
             while asked.iter().any(|process| tree::runs(process.id)) && boottime() < until {
                 wait(LOOK)?;
             }
@@ -698,7 +698,7 @@ impl ResourceType for GenericService {
                 .map(Into::into)
                 .into(),
             environment: [("PATH".into(), PATH.into())].into(),
-            timeout: JOURNAL_PATIENCE,
+            timeout: JOURNAL_TIMEOUT,
             inside: false,
             process: wolfpack_kinds::properties::ProcessProperties::default(),
         };

@@ -84,7 +84,7 @@ const CHECK_HANG: Duration = Duration::from_secs(30);
 const LOOK: Duration = Duration::from_secs(1);
 
 /// How long the service may take to read an event.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 type ServiceChannel = Channel<MonitorEvent, MonitorCommand>;
 
@@ -356,7 +356,7 @@ impl Supervisor {
     }
 
     fn tell(&self, event: &MonitorEvent) {
-        if let Err(e) = self.channel.send(event, PATIENCE) {
+        if let Err(e) = self.channel.send(event, TIMEOUT) {
             // A closed channel is learnt by the reader; a full one for a minute is a dead service.
             tracing::warn!("cannot notify the service: {e}");
         }
@@ -675,8 +675,8 @@ impl Supervisor {
             if age >= limit && hand.hangs_at.is_none() {
                 self.give_up(&call, now);
             }
-            let patience = CHECK_HANG.min(hand.deadlock_timeout);
-            if check && age >= patience && hand.hung_check != Some(call.since) {
+            let timeout = CHECK_HANG.min(hand.deadlock_timeout);
+            if check && age >= timeout && hand.hung_check != Some(call.since) {
                 hand.hung_check = Some(call.since);
                 hung.push((call, kinds::hang_is_evidence(&hand.spec)));
             }

@@ -15,7 +15,7 @@ use wolfpack_supervision::action::{Action, PATH};
 use wolfpack_types::{Guid, ResourceId};
 
 /// How long taking back may take, whoever asks.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Something published, as the arguments that name it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -37,7 +37,7 @@ impl Published {
             program: "/proc/self/exe".into(),
             arguments: [String::from("--take-back")].into_iter().chain(words).collect(),
             environment: BTreeMap::from([("PATH".into(), PATH.into())]),
-            timeout: PATIENCE + Duration::from_secs(5),
+            timeout: TIMEOUT + Duration::from_secs(5),
             inside: false,
             process: wolfpack_kinds::properties::ProcessProperties::default(),
         }
@@ -84,7 +84,7 @@ pub(crate) fn within(time: Duration) -> impl Fn() -> Result<(), Fault> {
 pub fn take_back(words: &[String]) -> Result<(), Fault> {
     let published = Published::parse(words)
         .ok_or_else(|| Fault(format!("'{}' is not a share or name to remove", words.join(" "))))?;
-    published.take_back(&within(PATIENCE))
+    published.take_back(&within(TIMEOUT))
 }
 
 #[cfg(test)]

@@ -40,11 +40,11 @@ fn agent(name: &str, properties: &[(&str, &str)]) -> ResourceSpec {
 }
 
 /// For an agent and the daemon that it asks; never reached when all is well.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 fn online(monitor: &Monitor, spec: &ResourceSpec) {
     let call = monitor.begin_online(spec, OnlineMode::Start { probe: false });
-    let event = monitor.channel.recv(Some(PATIENCE)).unwrap().expect("an event").message;
+    let event = monitor.channel.recv(Some(TIMEOUT)).unwrap().expect("an event").message;
     let MonitorEvent::Done { call: done, outcome, .. } = event else { panic!("{event:?}") };
     assert_eq!((done, outcome), (call, Ok(())));
 }
@@ -52,7 +52,7 @@ fn online(monitor: &Monitor, spec: &ResourceSpec) {
 /// The next time that the guard says what is left of the instance that it ends.
 fn left(service: &Service) -> Vec<String> {
     loop {
-        let event = service.channel.recv(Some(PATIENCE)).unwrap().expect("an event").message;
+        let event = service.channel.recv(Some(TIMEOUT)).unwrap().expect("an event").message;
         if let GuardEvent::Terminated { left, .. } = event {
             return left;
         }

@@ -88,12 +88,12 @@ impl<Tx: Serialize, Rx: DeserializeOwned> Channel<Tx, Rx> {
         Ok(Self { fd: socket::connect(path)?, types: PhantomData })
     }
 
-    /// Sends, waiting at most `patience` for room.
+    /// Sends, waiting at most `timeout` for room.
     ///
     /// # Errors
     /// Too long, closed, or no room in time.
-    pub fn send(&self, message: &Tx, patience: Duration) -> Result<(), RpcError> {
-        self.send_fds(message, &[], patience)
+    pub fn send(&self, message: &Tx, timeout: Duration) -> Result<(), RpcError> {
+        self.send_fds(message, &[], timeout)
     }
 
     /// Sends with descriptors; the other side gets copies of its own.
@@ -104,21 +104,21 @@ impl<Tx: Serialize, Rx: DeserializeOwned> Channel<Tx, Rx> {
         &self,
         message: &Tx,
         fds: &[BorrowedFd<'_>],
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<(), RpcError> {
         let bytes = codec::encode(message);
         if bytes.len() > PACKET_BYTES_MAX {
             return Err(RpcError::TooLong(bytes.len()));
         }
-        socket::send(self.fd.as_fd(), &bytes, fds, patience)
+        socket::send(self.fd.as_fd(), &bytes, fds, timeout)
     }
 
-    /// Receives; `None` when nothing came within `patience` (no patience given: waits for ever).
+    /// Receives; `None` when nothing came within `timeout` (none given: waits for ever).
     ///
     /// # Errors
     /// Closed, or bytes that are no message.
-    pub fn recv(&self, patience: Option<Duration>) -> Result<Option<Received<Rx>>, RpcError> {
-        let Some((bytes, fds)) = socket::recv(self.fd.as_fd(), patience)? else {
+    pub fn recv(&self, timeout: Option<Duration>) -> Result<Option<Received<Rx>>, RpcError> {
+        let Some((bytes, fds)) = socket::recv(self.fd.as_fd(), timeout)? else {
             return Ok(None);
         };
         let message = codec::decode("packet", &bytes).map_err(RpcError::Malformed)?;

@@ -94,20 +94,20 @@ pub(super) fn send(
     fd: BorrowedFd<'_>,
     bytes: &[u8],
     fds: &[BorrowedFd<'_>],
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<(), RpcError> {
     let raw: Vec<RawFd> = fds.iter().map(AsRawFd::as_raw_fd).collect();
     let rights = [ControlMessage::ScmRights(&raw)];
     let control: &[ControlMessage<'_>] = if raw.is_empty() { &[] } else { &rights };
     let flags = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL;
-    let deadline = boottime() + patience;
+    let deadline = boottime() + timeout;
     loop {
         match sendmsg::<()>(fd.as_raw_fd(), &[IoSlice::new(bytes)], control, flags, None) {
             Ok(_) => return Ok(()),
             Err(Errno::EINTR) => {}
             Err(Errno::EAGAIN) => {
-                if patience.is_zero() || !wait(fd, PollFlags::POLLOUT, Some(deadline))? {
-                    return Err(RpcError::TimedOut(patience));
+                if timeout.is_zero() || !wait(fd, PollFlags::POLLOUT, Some(deadline))? {
+                    return Err(RpcError::TimedOut(timeout));
                 }
             }
             Err(Errno::EPIPE | Errno::ECONNRESET | Errno::ENOTCONN) => {
@@ -122,9 +122,9 @@ type Packet = (Vec<u8>, Vec<OwnedFd>);
 
 pub(super) fn recv(
     fd: BorrowedFd<'_>,
-    patience: Option<Duration>,
+    timeout: Option<Duration>,
 ) -> Result<Option<Packet>, RpcError> {
-    let deadline = patience.map(|p| boottime() + p);
+    let deadline = timeout.map(|p| boottime() + p);
     loop {
         match recv_now(fd) {
             Ok(packet) => return Ok(Some(packet)),

@@ -67,7 +67,7 @@ fn serve_lines(stream: &UnixStream, context: &Context) -> io::Result<()> {
         Ok(place) => place,
         Err(refusal) => return say(stream, &Reply::Error(refusal)),
     };
-    let mut reader = BufReader::new(Patient { stream, patience: context.limits.idle });
+    let mut reader = BufReader::new(TimedReader { stream, timeout: context.limits.idle });
     let limit = peer.line_limit();
     loop {
         let mut line = Vec::new();
@@ -141,16 +141,16 @@ fn serve_call(
 
 /// Reads what is there, or waits for it so long. A poll, because the kernel also wakes a blocked read
 /// when the other side has read what was written.
-struct Patient<'a> {
+struct TimedReader<'a> {
     stream: &'a UnixStream,
-    patience: Duration,
+    timeout: Duration,
 }
 
-impl Read for Patient<'_> {
+impl Read for TimedReader<'_> {
     fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
-        let patience = PollTimeout::try_from(self.patience).unwrap_or(PollTimeout::MAX);
+        let timeout = PollTimeout::try_from(self.timeout).unwrap_or(PollTimeout::MAX);
         let mut fds = [PollFd::new(self.stream.as_fd(), PollFlags::POLLIN)];
-        if poll(&mut fds, patience)? == 0 {
+        if poll(&mut fds, timeout)? == 0 {
             return Err(io::ErrorKind::TimedOut.into());
         }
         self.stream.read(to)

@@ -20,9 +20,9 @@ use super::{Accounts, Api, ApiCall, CONNECTIONS_MAX, Limits};
 use crate::jobs::Done;
 use crate::journal::Journal;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-const LIMITS: Limits = Limits { idle: PATIENCE, write: PATIENCE, answer: PATIENCE };
+const LIMITS: Limits = Limits { idle: TIMEOUT, write: TIMEOUT, answer: TIMEOUT };
 
 struct Fixture {
     _dir: tempfile::TempDir,
@@ -60,7 +60,7 @@ fn fixture_for(limits: Limits, groups: &str) -> Fixture {
 impl Fixture {
     fn connect(&self) -> BufReader<UnixStream> {
         let stream = UnixStream::connect(&self.path).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         BufReader::new(stream)
     }
 }
@@ -107,7 +107,7 @@ fn requests_reach_the_core_and_answers_come_back() {
     let mut client = f.connect();
     for seq in [7, 8] {
         ask(&client, &Request::GroupOnline { group: "web".into() });
-        let call = f.calls.recv_timeout(PATIENCE).unwrap();
+        let call = f.calls.recv_timeout(TIMEOUT).unwrap();
         assert_eq!(call.call.request, Request::GroupOnline { group: "web".into() });
         call.reply.send(Reply::Done { seq }).unwrap();
         assert_eq!(read(&mut client), Some(Reply::Done { seq }));
@@ -137,7 +137,7 @@ fn garbage_is_answered_and_the_next_request_is_served() {
         assert_refused(read(&mut client), ErrorKind::Invalid, "this is not a valid request");
     }
     ask(&client, &Request::NodeStatus);
-    let call = f.calls.recv_timeout(PATIENCE).unwrap();
+    let call = f.calls.recv_timeout(TIMEOUT).unwrap();
     call.reply.send(Reply::Nodes { nodes: Vec::new() }).unwrap();
     assert_eq!(read(&mut client), Some(Reply::Nodes { nodes: Vec::new() }));
 }
@@ -172,8 +172,8 @@ fn a_silent_core_is_said() {
     let mut client = BufReader::new(UnixStream::connect(path).unwrap());
     ask(&client, &Request::NodeStatus);
     // The first, unanswered call and this one: the core forgets both.
-    drop(calls.recv_timeout(PATIENCE).unwrap());
-    drop(calls.recv_timeout(PATIENCE).unwrap());
+    drop(calls.recv_timeout(TIMEOUT).unwrap());
+    drop(calls.recv_timeout(TIMEOUT).unwrap());
     assert_refused(read(&mut client), ErrorKind::Busy, "");
 }
 
@@ -183,7 +183,7 @@ fn a_change_that_the_core_has_taken_is_never_refused() {
     let mut client = f.connect();
     for is_dropped in [true, false] {
         ask(&client, &Request::GroupOnline { group: "web".into() });
-        let mut taken = Some(f.calls.recv_timeout(PATIENCE).unwrap());
+        let mut taken = Some(f.calls.recv_timeout(TIMEOUT).unwrap());
         if is_dropped {
             drop(taken.take());
         }
@@ -263,7 +263,7 @@ fn a_watch_is_answered_again_and_again_until_its_client_is_gone() {
     let f = fixture(LIMITS);
     let mut client = f.connect();
     ask(&client, &Request::TreeWatch { key: "a".into(), recursive: true });
-    let call = f.calls.recv_timeout(PATIENCE).unwrap();
+    let call = f.calls.recv_timeout(TIMEOUT).unwrap();
     let alive = call.watch.clone().unwrap();
     for seq in [1, 2, 3] {
         call.reply.send(Reply::Done { seq }).unwrap();
@@ -279,10 +279,10 @@ fn a_watch_is_answered_again_and_again_until_its_client_is_gone() {
     // One that the service gives up (too slow) is told so, and the connection goes on.
     let mut client = f.connect();
     ask(&client, &Request::TreeWatch { key: "a".into(), recursive: true });
-    drop(f.calls.recv_timeout(PATIENCE).unwrap().reply);
+    drop(f.calls.recv_timeout(TIMEOUT).unwrap().reply);
     assert_refused(read(&mut client), ErrorKind::Busy, "the watch ended");
     ask(&client, &Request::ClusterStatus);
-    let call = f.calls.recv_timeout(PATIENCE).unwrap();
+    let call = f.calls.recv_timeout(TIMEOUT).unwrap();
     assert!(call.watch.is_none());
 }
 
@@ -384,12 +384,12 @@ fn members_of_groups_may_what_their_right_allows_and_strangers_find_no_way_in() 
     let said = |child: Child| String::from_utf8(child.wait_with_output().unwrap().stdout).unwrap();
     let refused = said(ask(VIEWER));
     assert!(refused.contains("'viewer'") && refused.contains("wolfpack-operator"), "{refused}");
-    let Done::Happened(event) = f.news.recv_timeout(PATIENCE).unwrap() else { panic!("no event") };
+    let Done::Happened(event) = f.news.recv_timeout(TIMEOUT).unwrap() else { panic!("no event") };
     assert!(event.text.contains("group=web (user 64001, local): it needs the right 'operator'"));
     let refused = said(ask(STRANGER));
     assert!(refused.contains("Permission denied"), "{refused}");
     let child = ask(OPERATOR);
-    let asked = f.calls.recv_timeout(PATIENCE).unwrap();
+    let asked = f.calls.recv_timeout(TIMEOUT).unwrap();
     assert_eq!(asked.call.caller, Some(Caller::local("64001", Right::Operator)));
     asked.reply.send(Reply::Done { seq: 3 }).unwrap();
     assert!(said(child).contains(r#""seq":3"#));

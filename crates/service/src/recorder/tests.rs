@@ -12,7 +12,7 @@ use wolfpack_types::{ClusterId, Guid, Incarnation, NodeId, NodeInc, Rules, Times
 
 use super::*;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn config(inc: u64) -> CoreConfig {
     let node = NodeId::new(1).unwrap();
@@ -93,7 +93,7 @@ fn a_recorded_instance_runs_again_step_by_step() {
     let dir = tempfile::tempdir().unwrap();
     let recorder = start(dir.path(), 3, 64 << 20);
     live(&recorder, 3, 100);
-    recorder.end("left", PATIENCE);
+    recorder.end("left", TIMEOUT);
     assert_eq!(files(dir.path()), ["00000003-00000.flight"]);
     let mut frames = frames(dir.path(), "00000003-00000.flight").into_iter();
     let Some(Frame::Header(header)) = frames.next() else { panic!("no header") };
@@ -126,7 +126,7 @@ fn the_files_are_bounded_and_keep_the_beginning_and_the_latest() {
     for inc in 1..4 {
         let recorder = start(dir.path(), inc, space);
         live(&recorder, inc, 6_000);
-        recorder.end("left", PATIENCE);
+        recorder.end("left", TIMEOUT);
     }
     let names = files(dir.path());
     let sizes =
@@ -213,13 +213,13 @@ fn a_panic_is_on_the_tape_with_the_input_that_led_to_it() {
     let recorder = start(dir.path(), 1, 8 << 20);
     live(&recorder, 1, 1);
     recorder.input(Instant(9), Some(&Input::Leave));
-    recorder.end("panic: here", PATIENCE);
+    recorder.end("panic: here", TIMEOUT);
     let frames = frames(dir.path(), "00000001-00000.flight");
     let [.., Frame::Step(step), Frame::End(why)] = &frames[..] else { panic!("{frames:?}") };
     assert_eq!(step.input, Some(Input::Leave));
     assert_eq!(why, "panic: here");
     // And the end of an ended recorder is none.
-    recorder.end("again", PATIENCE);
+    recorder.end("again", TIMEOUT);
 }
 
 #[test]
@@ -228,10 +228,10 @@ fn a_directory_that_cannot_be_written_ends_the_recorder_alone() {
     fs::write(dir.path().join("flight"), "a file").unwrap();
     let recorder = start(dir.path(), 1, 8 << 20);
     live(&recorder, 1, 10);
-    recorder.end("left", PATIENCE);
+    recorder.end("left", TIMEOUT);
     let off = Recorder::start(dir.path(), 0, &config(1), Instant::ZERO, 0);
     live(&off, 1, 10);
-    off.end("left", PATIENCE);
+    off.end("left", TIMEOUT);
 }
 
 #[test]

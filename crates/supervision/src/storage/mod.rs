@@ -34,11 +34,11 @@ const LOOK: Duration = Duration::from_millis(20);
 /// How often a closed gate is looked at before it is put aside.
 const DISCARD_TRIES: u32 = 25;
 /// How long SIGKILL may take after the time that the policy gives.
-const KILL_PATIENCE: Duration = Duration::from_secs(5);
+const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a forced end lets an unmount write what is in memory, before the gate closes.
-const FLUSH_PATIENCE: Duration = Duration::from_secs(3);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the users of a frozen mirror are searched for. The cluster's own applications have been killed before.
-const SEARCH_PATIENCE: Duration = Duration::from_millis(300);
+const SEARCH_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// A gate and all that stands on it.
 #[must_use]
@@ -65,14 +65,14 @@ pub fn owner(resource: ResourceId) -> String {
 }
 
 /// Unmounts all that is mounted from a gate, and ends who is in the way by the policy: they have
-/// `patience` to go. `go_on` says whether there is still time for that.
+/// `timeout` to go. `go_on` says whether there is still time for that.
 ///
 /// # Errors
 /// Who is still in the way.
 pub fn unmount(
     gate: &Gate,
     policy: Holders,
-    patience: Duration,
+    timeout: Duration,
     go_on: &dyn Fn() -> Result<(), Fault>,
 ) -> Result<(), Fault> {
     let devices = devices(gate);
@@ -95,7 +95,7 @@ pub fn unmount(
             }
         }
         let spent = begun.elapsed();
-        if policy == Holders::Kill && spent >= patience {
+        if policy == Holders::Kill && spent >= timeout {
             if !killing {
                 let names = describe(&found);
                 tracing::warn!(
@@ -105,7 +105,7 @@ pub fn unmount(
             killing = true;
             kill(&found);
         }
-        let limit = if policy == Holders::Kill { patience + KILL_PATIENCE } else { patience };
+        let limit = if policy == Holders::Kill { timeout + KILL_TIMEOUT } else { timeout };
         if spent >= limit {
             let mut names = mount::below(&point, &devices);
             names.extend(found.iter().map(Holder::describe));
@@ -149,7 +149,7 @@ pub fn take_away(gate: &Gate, policy: Holders) -> Result<(), Fault> {
     }
     let written = {
         let devices = devices.clone();
-        within(FLUSH_PATIENCE, move || mount::detach(&devices, false))
+        within(FLUSH_TIMEOUT, move || mount::detach(&devices, false))
     };
     if !matches!(written, Some(Ok(()))) {
         let name = gate.name();
@@ -205,7 +205,7 @@ pub fn close_freeing(gate: &Gate) -> Result<(), gate::GateError> {
     let kill_writers = move || {
         let devices = devices(&own);
         // To look at a process can wait for the very requests that are to be freed.
-        within(SEARCH_PATIENCE, move || kill(&holders::of(&devices)));
+        within(SEARCH_TIMEOUT, move || kill(&holders::of(&devices)));
     };
     closing::close(mirror, kill_writers, close)
 }

@@ -14,7 +14,7 @@ use wolfpack_host::boottime;
 use wolfpack_resource::kind::Fault;
 
 use super::State;
-use crate::tag::{self, ESCAPEE_PATIENCE, Tag};
+use crate::tag::{self, ESCAPEE_TIMEOUT, Tag};
 use crate::tree::{self, ProcessId};
 
 const LOOK: Duration = Duration::from_millis(20);
@@ -42,15 +42,15 @@ pub fn command(service: &State) -> io::Result<Option<Vec<String>>> {
 /// The slack is no unit's tag, or the process table cannot be read.
 pub fn end_sessions(slack: u64) -> Result<(), Fault> {
     let tag = Tag::of_unit(slack).ok_or_else(|| Fault(format!("{slack} is no unit's tag")))?;
-    end_all(|| in_sessions(tag), ESCAPEE_PATIENCE)
+    end_all(|| in_sessions(tag), ESCAPEE_TIMEOUT)
 }
 
-/// Sends SIGTERM to each process that `search` finds, and SIGKILL after `patience`.
+/// Sends SIGTERM to each process that `search` finds, and SIGKILL after `timeout`.
 fn end_all(
     search: impl Fn() -> Result<Vec<ProcessId>, Fault>,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<(), Fault> {
-    let kill_at = boottime() + patience;
+    let kill_at = boottime() + timeout;
     let mut known = BTreeSet::new();
     loop {
         for process in search()? {
@@ -95,14 +95,14 @@ mod tests {
 
     use super::*;
 
-    fn signal_that_ends(trap: &str, patience: Duration) -> Option<i32> {
+    fn signal_that_ends(trap: &str, timeout: Duration) -> Option<i32> {
         let script = format!("{trap}; echo; exec sleep 600");
         let mut child =
             Command::new("sh").args(["-c", &script]).stdout(Stdio::piped()).spawn().unwrap();
         child.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
         let process = tree::process(child.id().try_into().unwrap()).unwrap().id;
         let search = || Ok([process].into_iter().filter(|&id| tree::runs(id)).collect());
-        end_all(search, patience).unwrap();
+        end_all(search, timeout).unwrap();
         assert!(!tree::runs(process));
         child.wait().unwrap().signal()
     }

@@ -22,7 +22,7 @@ use crate::thread::{RegisterNotice, RegisterThread, WitnessPlace};
 const CLUSTER: ClusterId = ClusterId(Guid(0xabcd));
 /// Cluster and register of the same identity, as after `cluster create`.
 const OWN: (ClusterId, ClusterId) = (CLUSTER, CLUSTER);
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn instance(n: u8, inc: u64) -> NodeInc {
     NodeInc::new(NodeId::new(n).unwrap(), Incarnation(inc))
@@ -96,7 +96,7 @@ impl Voter {
 
     fn event(&self) -> RegisterEvent {
         loop {
-            if let RegisterNotice::Event(event) = self.notices.recv_timeout(PATIENCE).unwrap() {
+            if let RegisterNotice::Event(event) = self.notices.recv_timeout(TIMEOUT).unwrap() {
                 return event;
             }
         }
@@ -269,7 +269,7 @@ fn a_call_that_hangs_stops_the_writing_until_it_returns() {
     );
     // It is said, and it stays so: the next promise waits, nothing of it is written.
     let lost = loop {
-        if let RegisterNotice::DiskLost { why, .. } = a.notices.recv_timeout(PATIENCE).unwrap() {
+        if let RegisterNotice::DiskLost { why, .. } = a.notices.recv_timeout(TIMEOUT).unwrap() {
             break why;
         }
     };

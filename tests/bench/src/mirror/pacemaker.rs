@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use wolfpack_lab::network::Wire;
-use wolfpack_vmlab::cluster::{PATIENCE, wait_for};
+use wolfpack_vmlab::cluster::{TIMEOUT, wait_for};
 use wolfpack_vmlab::mirror::{self, Acknowledged, MOUNT};
 use wolfpack_vmlab::{Cluster, Machine};
 
@@ -89,7 +89,7 @@ pub(super) fn resource(cluster: &Cluster, n: u16) -> String {
 
 pub(super) fn everywhere(cluster: &Cluster, command: &str) -> Result<()> {
     let jobs = cluster.nodes().map(|node| node.start(command)).collect::<Result<Vec<_>>>()?;
-    jobs.into_iter().try_for_each(|job| job.wait(PATIENCE)?.ok().map(drop))
+    jobs.into_iter().try_for_each(|job| job.wait(TIMEOUT)?.ok().map(drop))
 }
 
 /// Boots the machines, and makes the DRBD resource `r0` with a file system. It is down afterwards.

@@ -2,7 +2,7 @@
 //! meet the same moods of the host.
 
 use anyhow::{Context, Result, ensure};
-use wolfpack_vmlab::cluster::{GROUP, PATIENCE};
+use wolfpack_vmlab::cluster::{GROUP, TIMEOUT};
 use wolfpack_vmlab::mirror::MOUNT;
 use wolfpack_vmlab::{Cluster, Machine};
 
@@ -70,7 +70,7 @@ fn wide_devices(cluster: &Cluster, owner: &Machine) -> Result<[&'static str; 2]>
     }
     let devices = ["/dev/wolfpack/wide", "/dev/drbd1"];
     for device in devices {
-        owner.run_for(&format!("{SCATTER} {device} all"), 4 * PATIENCE)?.ok()?;
+        owner.run_for(&format!("{SCATTER} {device} all"), 4 * TIMEOUT)?.ok()?;
     }
     Ok(devices)
 }
@@ -86,7 +86,7 @@ fn compare(
     let pair = |first, second, turn| -> Result<(f64, f64)> {
         let write = |to| write(to, turn);
         let said =
-            machine.run_for(&format!("{} && {}", write(first), write(second)), PATIENCE)?.ok()?;
+            machine.run_for(&format!("{} && {}", write(first), write(second)), TIMEOUT)?.ok()?;
         let seconds: Vec<f64> = said.lines().filter_map(seconds).collect();
         ensure!(seconds.len() == 2, "the writers said {said}");
         Ok((seconds[0], seconds[1]))

@@ -14,7 +14,7 @@ use xtask::step;
 use super::lab::{NETS, NetLab, Program, write_secret};
 
 /// How long a membership may take to form: with a token of 3 s some of these.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// What is configured.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -83,7 +83,7 @@ impl Corosync {
         }
         let cluster = Self { nodes, logs, client: client(lab)? };
         let all = format!("Members[{count}]:");
-        wait_for(&format!("{all} in every log of {tag}"), PATIENCE, || {
+        wait_for(&format!("{all} in every log of {tag}"), TIMEOUT, || {
             let has = |log: &PathBuf| fs::read_to_string(log).is_ok_and(|t| t.contains(&all));
             let missing = cluster.logs.iter().filter(|log| !has(log)).count();
             if missing == 0 { Ok(()) } else { Err(format!("{missing} logs lack it")) }

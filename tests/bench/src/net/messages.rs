@@ -17,7 +17,7 @@ use super::{Programs, ratio};
 /// Round trips back to back, and after a pause of 50 ms each.
 const TRIPS: [(u32, u32); 2] = [(3000, 0), (60, 50)];
 const SIZES: [u32; 3] = [64, 1024, 8192];
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// One number of nodes and size.
 #[derive(Debug, Serialize)]
@@ -72,7 +72,7 @@ fn our_side(
         args.extend(extra.iter().map(String::as_str));
         let nodes = Ours::start(lab, programs, nodes, (mode, "answer"), &args)?;
         nodes.ready()?;
-        nodes.nodes[0].result(PATIENCE)
+        nodes.nodes[0].result(TIMEOUT)
     };
     let ms = |ms: u128| format!("ms={ms}");
     // The receivers live on until they are ended: the first one's time is its own.
@@ -100,8 +100,8 @@ fn corosync_side(
     let (bytes, ms) = (bytes.to_string(), span.as_millis().to_string());
     let run = |args: &[&str]| -> Result<Value> {
         let client = corosync.client(lab, 1, args)?;
-        client.ready(PATIENCE)?;
-        client.result(PATIENCE)
+        client.ready(TIMEOUT)?;
+        client.result(TIMEOUT)
     };
     let per_second = number(&run(&["flood", &members, &bytes, &ms])?, "rate")?;
     let mut side = Side { per_second, ..Side::default() };

@@ -9,7 +9,7 @@ use super::Programs;
 use super::lab::{NetLab, Program};
 
 /// How long all nodes may take to hear each other.
-const PATIENCE: Duration = Duration::from_secs(70);
+const TIMEOUT: Duration = Duration::from_secs(70);
 
 /// A running set of nodes.
 #[derive(Debug)]
@@ -50,7 +50,7 @@ impl Ours {
     }
 
     pub(crate) fn ready(&self) -> Result<()> {
-        self.nodes.iter().try_for_each(|node| node.ready(PATIENCE))
+        self.nodes.iter().try_for_each(|node| node.ready(TIMEOUT))
     }
 
     pub(crate) fn pids(&self) -> Result<Vec<i32>> {

@@ -21,7 +21,7 @@ use wolfpack_types::times::Profile;
 use super::lab::{NetLab, Program, median};
 use super::{Programs, keepalived};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Serialize)]
 pub(crate) struct PowerRow {
@@ -126,7 +126,7 @@ impl Host<'_> {
             Ok(pids) if pids.is_empty() => Ok(()),
             other => Err(format!("{other:?} are left")),
         };
-        wait_for("the end of all processes of a node", PATIENCE, left)?;
+        wait_for("the end of all processes of a node", TIMEOUT, left)?;
         Ok(at)
     }
 }
@@ -148,7 +148,7 @@ fn keepalived(programs: &Programs, n: usize, interval: &str, realtime: bool) -> 
     }
     let client = Client::start(&lab.nodes[2], SocketAddrV4::new(cluster_address(), PORT), PERIOD)?;
     let answered = |since: u64, not: &str| {
-        wait_for("an answer", PATIENCE, || {
+        wait_for("an answer", TIMEOUT, || {
             let answers = client.answers_since(since);
             let found = answers.iter().find(|a| a.asked_us >= since && a.node != not);
             found.map(|a| a.node.clone()).ok_or_else(|| "there is none".to_owned())

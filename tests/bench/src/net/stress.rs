@@ -19,7 +19,7 @@ const STRESS: [&str; 8] = ["--cpu", "16", "--vm", "4", "--vm-bytes", "1G", "--sw
 const GARBAGE_RATE: u32 = 200_000;
 /// Daemons in the crowd, the measured one included.
 const CROWD: u8 = 64;
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// One profile on a busy machine; both nodes together.
 #[derive(Debug, Serialize)]
@@ -119,7 +119,7 @@ fn stress(lab: &NetLab, span: Duration) -> Result<Program> {
 
 fn row(profile: Profile, realtime: bool, nodes: &Ours, span: Duration) -> Result<SuspicionRow> {
     let results: Vec<Value> =
-        nodes.nodes.iter().map(|n| n.result(span + PATIENCE)).collect::<Result<_>>()?;
+        nodes.nodes.iter().map(|n| n.result(span + TIMEOUT)).collect::<Result<_>>()?;
     let sum = |key| results.iter().map(|r| count(r, key)).sum();
     let worst = results.iter().map(|r| count(r, "worst_delay_us")).max().unwrap_or(0);
     let at = |key: &str| results.iter().filter_map(|r| r.get(key)?.as_u64()).min();
@@ -160,12 +160,12 @@ pub(crate) fn flood(programs: &Programs, span: Duration) -> Result<Vec<FloodRow>
     command.args(["mode=garbage", "to=10.88.0.1", &format!("rate={GARBAGE_RATE}")]);
     command.arg(format!("ms={}", (span + Duration::from_secs(1)).as_millis()));
     let garbage = Program::start("the flood", command, &lab.dir.join("flood"))?;
-    garbage.ready(PATIENCE)?;
+    garbage.ready(TIMEOUT)?;
     let cost = costs(&nodes.pids()?[..1], span)?;
-    let sent = garbage.result(PATIENCE)?;
+    let sent = garbage.result(TIMEOUT)?;
     let mut alarms = 0;
     for node in &nodes.nodes {
-        let result = node.result(PATIENCE)?;
+        let result = node.result(TIMEOUT)?;
         alarms += count(&result, "unreachable") + count(&result, "suspected");
     }
     let seconds = sent.get("seconds").and_then(Value::as_f64).context("no seconds")?;
@@ -196,9 +196,9 @@ pub(crate) fn crowd(programs: &Programs, span: Duration) -> Result<Vec<CrowdRow>
         eprintln!("    crowd: {event_loop}");
         let own = format!("ms={}", span.as_millis() + 2000);
         let one = start("one node", &["mode=idle", "id=1", &own, argument, duration])?;
-        one.ready(PATIENCE)?;
+        one.ready(TIMEOUT)?;
         let cost = costs(&[one.pid()?], span)?;
-        let result = one.result(PATIENCE)?;
+        let result = one.result(TIMEOUT)?;
         let said = result.get("event_loop").and_then(Value::as_str).unwrap_or_default();
         ensure!(said == event_loop, "the driver ran on '{said}'");
         rows.push(CrowdRow {

@@ -13,7 +13,7 @@ use wolfpack_lab::scenarios::Stage;
 
 use super::{GROUPS, RESOURCES, Spread};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// Groups that are made by one request: a request has at most a megabyte.
 const AT_ONCE: usize = 50;
 const RUNS: usize = 15;
@@ -38,7 +38,7 @@ pub(super) fn measure(release: &Path) -> Result<(Spread, Spread)> {
 /// # Errors
 /// It does not take them.
 pub(crate) fn fill(stage: &mut Stage<'_>) -> Result<()> {
-    let mut client = Client::connect(&stage.lab.node("a").socket(), PATIENCE)?;
+    let mut client = Client::connect(&stage.lab.node("a").socket(), TIMEOUT)?;
     let groups: Vec<usize> = (0..GROUPS).collect();
     for groups in groups.chunks(AT_ONCE) {
         let changes = groups.iter().flat_map(|&g| group(g)).collect();

@@ -23,7 +23,7 @@ use crate::idle::Needs;
 const COUNTS: [usize; 2] = [500, 1674];
 const INTERVAL: Duration = Duration::from_secs(10);
 /// A start of all may take so long. Only ends what hangs.
-const PATIENCE: Duration = Duration::from_secs(1800);
+const TIMEOUT: Duration = Duration::from_secs(1800);
 /// Between two looks at how many are online, at least.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// And so many times as long as a look takes, which on a busy node is seconds: the asking may not slow down
@@ -143,7 +143,7 @@ fn watch(
             eprintln!("    {what}: first, half, all after {first:.2}, {half:.2}, {all:.2} s");
             return Ok([first, half, all]);
         }
-        if passed > PATIENCE.as_secs_f64() {
+        if passed > TIMEOUT.as_secs_f64() {
             bail!("{what}: {there} of {all} are online after {passed:.0} s");
         }
         std::thread::sleep(pause);

@@ -19,7 +19,7 @@ use super::props::Props;
 const GAP_US: u64 = 100_000;
 /// A cluster has settled when it has answered for so long. Pacemaker needs 8 s to notice a loss.
 const CALM_US: u64 = 12_000_000;
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Fault {
@@ -73,7 +73,7 @@ impl fmt::Display for Cost {
             Self::Outage { after_us, total_us, fate } => {
                 write!(f, "{:.1} ({:.1}), {fate}", seconds(after_us), seconds(total_us))
             }
-            Self::StaysDown => write!(f, "not steady after {} s", PATIENCE.as_secs()),
+            Self::StaysDown => write!(f, "not steady after {} s", TIMEOUT.as_secs()),
         }
     }
 }
@@ -97,7 +97,7 @@ impl Site<'_> {
 
     /// Waits until one machine has answered for `calm_us` after `since_us`, and returns it.
     fn settled(&self, since_us: u64, calm_us: u64) -> Result<usize> {
-        wait_for("steady answers", PATIENCE, || {
+        wait_for("steady answers", TIMEOUT, || {
             // Each look copies thousands of answers.
             sleep(Duration::from_millis(200));
             let (now, from) = (now_us(), now_us() - calm_us);

@@ -15,7 +15,7 @@ use super::{Row, Shapes, all};
 use crate::net::lab::{NetLab, Program};
 
 const NODES: u8 = 3;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
 
@@ -64,7 +64,7 @@ fn start(lab: &NetLab) -> Result<Vec<Program>> {
 
 /// The node that leads.
 fn leader(lab: &NetLab) -> Result<u8> {
-    wait_for("a leader of etcd", PATIENCE, || {
+    wait_for("a leader of etcd", TIMEOUT, || {
         for n in 1..=NODES {
             let status = Gateway::connect(&lab.nodes[usize::from(n) - 1], n)
                 .and_then(|mut g| g.post("/v3/maintenance/status", "{}"))
@@ -93,7 +93,7 @@ impl Gateway {
         let thread = node.thread("connect", move || TcpStream::connect(to))?;
         let stream = thread.join().map_err(|_| anyhow::anyhow!("connecting panicked"))???;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         Ok(Self { stream: BufReader::new(stream), host })
     }
 

@@ -14,7 +14,7 @@ use wolfpack_types::tree::{Transaction, TreeOp, TreeValue};
 use super::load::{self, Ask};
 use super::{Row, Shapes, all};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Two nodes and a disk, or three nodes by majority.
 pub(super) fn measure(
@@ -35,7 +35,7 @@ pub(super) fn measure(
     all("wolfpack", nodes, shapes, |bytes, count| {
         let mut clients: Vec<Ask> = Vec::new();
         for client in 0..count {
-            let mut connection = Client::connect(&socket, PATIENCE)?;
+            let mut connection = Client::connect(&socket, TIMEOUT)?;
             clients.push(Box::new(move |n| {
                 let op = TreeOp::SetValue {
                     key: "Bench".into(),

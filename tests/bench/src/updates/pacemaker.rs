@@ -15,7 +15,7 @@ use super::load::{self, Ask};
 use super::{Row, Shapes, all};
 use crate::net::lab::{NETS, NetLab, Program, write_secret};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
 
 pub(super) fn measure(nodes: u8, span: Duration, shapes: &Shapes) -> Result<Vec<Row>> {
@@ -85,7 +85,7 @@ impl Cluster {
             let node =
                 Program::start(&format!("Pacemaker on node {n}"), command, &dir.join("errors"))?;
             let parent = node.pid()?;
-            inits.push(wait_for("the first process of a node", PATIENCE, || child_of(parent))?);
+            inits.push(wait_for("the first process of a node", TIMEOUT, || child_of(parent))?);
             nodes.insert(n, node);
         }
         let cluster = Self { inits, nodes };
@@ -107,7 +107,7 @@ impl Cluster {
 
     /// Waits until every node is online in the CIB, then sets what a bare cluster needs.
     fn wait_formed(&self, lab: &NetLab, count: u8) -> Result<()> {
-        wait_for("all nodes to be online in Pacemaker", PATIENCE, || {
+        wait_for("all nodes to be online in Pacemaker", TIMEOUT, || {
             let asked = inside(&lab.nodes[0], self.inits[0], "crm_mon")
                 .and_then(|mut c| Ok(c.args(["-1", "--output-as=xml"]).output()?))
                 .map_err(|e| format!("{e:#}"))?;

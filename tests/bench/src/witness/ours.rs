@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use wolfpack_lab::far::{FAR, FarWitness};
-use wolfpack_lab::lab::{Lab, LabOptions, PATIENCE};
+use wolfpack_lab::lab::{Lab, LabOptions, TIMEOUT};
 use wolfpack_lab::scenarios::Stage;
 use wolfpack_types::{ClusterId, Guid, NodeId, Times};
 use wolfpack_witness::BLOCK;
@@ -54,8 +54,8 @@ pub(super) fn many(programs: &Path) -> Result<Cost> {
         let line = Line::parse(&lines[usize::from(cluster)]).map_err(|e| anyhow!("{e}"))?;
         let cluster = ClusterId(Guid(u128::from(cluster) + 1));
         let caller = Caller { cluster, node: NodeId::new(number).context("a node")?, purpose: 0 };
-        let mut session = Session::open(&Line { port: FAR, ..line }, &caller, PATIENCE)?;
-        let mut ask = |request| match session.ask(request, PATIENCE) {
+        let mut session = Session::open(&Line { port: FAR, ..line }, &caller, TIMEOUT)?;
+        let mut ask = |request| match session.ask(request, TIMEOUT) {
             Said::Answer(Answer::Done { .. }) => Ok(()),
             other => bail!("the witness said {other:?}"),
         };

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use wolfpack_lab::clock::{now_us, wait_for};
 use wolfpack_lab::far::{FAR, NEAR, SlowLine};
-use wolfpack_lab::lab::{PATIENCE, PORT};
+use wolfpack_lab::lab::{PORT, TIMEOUT};
 use wolfpack_lab::netns::Netns;
 use wolfpack_lab::watch::client::{Client, PERIOD};
 
@@ -49,7 +49,7 @@ pub(super) fn outage(programs: &Path, delay: Duration) -> Result<f64> {
     cluster.sh(&lab, &format!("cibadmin --create --scope resources --xml-text \"{address}\""))?;
     let client = Client::start(&lab.nodes[2], SocketAddrV4::new(ADDRESS, PORT), PERIOD)?;
     let answered = |since: u64| {
-        wait_for("an answer", PATIENCE, || {
+        wait_for("an answer", TIMEOUT, || {
             let answers = client.answers_since(since);
             let found = answers.into_iter().find(|a| a.asked_us >= since);
             found.map(|a| a.node).ok_or_else(|| "there is none".to_owned())
@@ -72,8 +72,8 @@ pub(super) fn many() -> Result<Cost> {
     let server = start(&lab, &lab.nodes[0])?;
     serving((&lab.nodes[0], server.pid()?), |cluster, number, pace| {
         let connect = || TcpStream::connect((Ipv4Addr::LOCALHOST, FAR)).map_err(|e| e.to_string());
-        let mut stream = wait_for("corosync-qnetd", PATIENCE, connect)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        let mut stream = wait_for("corosync-qnetd", TIMEOUT, connect)?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         ask(&mut stream, PREINIT, &[(CLUSTER_NAME, format!("c{cluster}").as_bytes())])?;
         let fields: [Field<'_>; 5] = [
             (NODE_ID, &[0, 0, 0, number]),

@@ -24,9 +24,9 @@ use crate::machine::{Machine, Pause};
 use crate::target::Target;
 
 /// How long anything may take before a scenario gives up. Generous: it only ends what hangs.
-pub const PATIENCE: Duration = Duration::from_secs(300);
+pub const TIMEOUT: Duration = Duration::from_secs(300);
 /// The guard repeats a stop that has failed, which may work at last.
-const STOP_PATIENCE: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The group of all scenarios.
 pub const GROUP: &str = "web";
 /// The third machine of two nodes, and its number.
@@ -161,9 +161,9 @@ impl ClusterOptions {
 /// machine's processor, of which there is little.
 ///
 /// # Errors
-/// It did not come in [`PATIENCE`], times [`slow`]: what was seen instead.
+/// It did not come in [`TIMEOUT`], times [`slow`]: what was seen instead.
 pub fn wait_for<T>(what: &str, mut look: impl FnMut() -> Result<T, String>) -> Result<T> {
-    let patience = PATIENCE * slow();
+    let patience = TIMEOUT * slow();
     let end = Instant::now() + patience;
     loop {
         match look() {
@@ -455,7 +455,7 @@ impl Cluster {
     ) -> Result<T> {
         ensure!(self.lab.machine(node).is_on(), "node {node} is off, so it cannot report {what}");
         let began = Instant::now();
-        let is_stuck = || began.elapsed() > STOP_PATIENCE * slow() && self.guard_is_stuck(node);
+        let is_stuck = || began.elapsed() > STOP_TIMEOUT * slow() && self.guard_is_stuck(node);
         let waited =
             wait_for(&format!("{what} (as node {node} sees it)"), || match self.status(node) {
                 Ok(status) => look(&status).map(Ok).ok_or_else(|| summary(&status)),
@@ -540,7 +540,7 @@ impl Cluster {
     /// # Errors
     /// It is not in time.
     pub fn wait_answer(&self, from: &str, since_us: u64) -> Result<()> {
-        wait_outside(&format!("an answer from node {from}"), PATIENCE, || {
+        wait_outside(&format!("an answer from node {from}"), TIMEOUT, || {
             let answers = self.client.answers_since(since_us);
             if answers.iter().any(|a| a.asked_us >= since_us && a.node == from) {
                 return Ok(());
@@ -562,7 +562,7 @@ impl Cluster {
         self.wait_answer(owner, since)?;
         let mac = mac(Wire::Public, self.lab.machine(owner).host());
         let before = self.disk.records();
-        wait_outside(&format!("node {owner} to answer ARP and write to the disk"), PATIENCE, || {
+        wait_outside(&format!("node {owner} to answer ARP and write to the disk"), TIMEOUT, || {
             match self.address.last_answer_of(mac) {
                 Some(at) if at > since => {}
                 seen => return Err(format!("its last ARP answer was at {seen:?}")),

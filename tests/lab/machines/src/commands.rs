@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use wolfpack_lab::netns::run;
 use wolfpack_lab::network::Wire;
 
-use crate::cluster::{Cluster, PATIENCE, QUORUM_LUN, WITNESS, WITNESS_HOST, times, wait_for};
+use crate::cluster::{Cluster, QUORUM_LUN, TIMEOUT, WITNESS, WITNESS_HOST, times, wait_for};
 use crate::{MachineOptions, packages};
 
 /// Where the package is in the machines.
@@ -38,7 +38,7 @@ impl Cluster {
     /// What apt said.
     pub fn install_file(&self, machine: &str, package: &str) -> Result<String> {
         let command = format!("{APT} install --reinstall {package}");
-        self.lab.machine(machine).start(&command)?.wait(PATIENCE)?.ok()
+        self.lab.machine(machine).start(&command)?.wait(TIMEOUT)?.ok()
     }
 
     /// Installs today's package of the witness on its machine.
@@ -54,7 +54,7 @@ impl Cluster {
     /// # Errors
     /// What apt said.
     pub fn purge_package(&self, node: &str) -> Result<String> {
-        self.lab.machine(node).start(&format!("{APT} purge wolfpack"))?.wait(PATIENCE)?.ok()
+        self.lab.machine(node).start(&format!("{APT} purge wolfpack"))?.wait(TIMEOUT)?.ok()
     }
 
     /// Boots the machines and installs the package on all of them, as a user does it; nothing runs yet.
@@ -71,7 +71,7 @@ impl Cluster {
         let nodes: Vec<_> = self.nodes().collect();
         let jobs = nodes.iter().map(|m| m.start(&command)).collect::<Result<Vec<_>>>()?;
         for job in jobs {
-            job.wait(PATIENCE)?.ok().context("installing the package")?;
+            job.wait(TIMEOUT)?.ok().context("installing the package")?;
         }
         for machine in nodes {
             // Enabled by surprise is enabled too early.
@@ -246,7 +246,7 @@ impl Cluster {
     /// # Errors
     /// What it said.
     pub fn long(&self, node: &str, arguments: &str) -> Result<String> {
-        self.lab.machine(node).start(&format!("wolfpack {arguments}"))?.wait(PATIENCE)?.ok()
+        self.lab.machine(node).start(&format!("wolfpack {arguments}"))?.wait(TIMEOUT)?.ok()
     }
 
     /// Runs a shell script that may take many minutes and stops at its first failure; prints it with its output.
@@ -255,7 +255,7 @@ impl Cluster {
     /// What it said.
     pub fn shown(&self, machine: &str, script: &str) -> Result<String> {
         println!("{machine}# {script}");
-        let done = self.lab.machine(machine).run_for(&format!("set -e\n{script}"), 3 * PATIENCE)?;
+        let done = self.lab.machine(machine).run_for(&format!("set -e\n{script}"), 3 * TIMEOUT)?;
         done.ok().inspect(|said| println!("{said}"))
     }
 

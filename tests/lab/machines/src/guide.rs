@@ -5,7 +5,7 @@ use wolfpack_lab::guide::{Step, judge, only_shows, steps};
 use xtask::step::root;
 
 use crate::Cluster;
-use crate::cluster::{PATIENCE, wait_for};
+use crate::cluster::{TIMEOUT, wait_for};
 use crate::mirror::power_on;
 
 /// `adapt` gives each command the lab's sizes and devices. At each comment `lab: check`, `check` is called.
@@ -45,7 +45,7 @@ pub fn tell(cluster: &Cluster, story: &str, steps: &[(&str, &str)]) -> Result<()
             let done = cluster
                 .lab
                 .machine(node)
-                .run_for(&format!("set -e\n{functions}\n{command}"), 3 * PATIENCE)?;
+                .run_for(&format!("set -e\n{functions}\n{command}"), 3 * TIMEOUT)?;
             print!("{}", done.stdout);
             anyhow::ensure!(done.status == 0, "`{command}` fails on {node}: {}", done.stderr);
         }
@@ -59,7 +59,7 @@ pub fn tell(cluster: &Cluster, story: &str, steps: &[(&str, &str)]) -> Result<()
 /// It prints something else.
 pub fn run(cluster: &Cluster, node: &str, command: &str, output: &[&str]) -> Result<String> {
     let once = || {
-        let done = cluster.lab.machine(node).start(command).and_then(|job| job.wait(6 * PATIENCE));
+        let done = cluster.lab.machine(node).start(command).and_then(|job| job.wait(6 * TIMEOUT));
         let done = done.map_err(|e| format!("{e:#}"))?;
         let said = done.stdout + &done.stderr;
         judge(done.status == 0, &said, output)

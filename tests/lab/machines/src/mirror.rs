@@ -8,7 +8,7 @@ use anyhow::{Result, bail, ensure};
 use wolfpack_lab::intruder::capture;
 use wolfpack_lab::network::Wire;
 
-use crate::cluster::{GROUP, PATIENCE, wait_for};
+use crate::cluster::{GROUP, TIMEOUT, wait_for};
 use crate::{Cluster, ClusterOptions};
 
 pub const MOUNT: &str = "/srv/data";
@@ -191,7 +191,7 @@ impl Acknowledged {
     pub fn check(&self, cluster: &Cluster) -> Result<()> {
         let (node, told) = (self.more(None)?, self.heard.lock().unwrap().newest);
         let check = format!("/share/wplab-append check {MOUNT}/lines");
-        let check = cluster.lab.machine(&node).run_for(&check, PATIENCE)?;
+        let check = cluster.lab.machine(&node).run_for(&check, TIMEOUT)?;
         ensure!(check.success(), "on node {node}: {}{}", check.stdout, check.stderr);
         let there: u64 = check.stdout.trim().parse()?;
         ensure!(there >= told, "{told} lines were acknowledged, and {there} are there");

@@ -7,7 +7,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use crate::Cluster;
-use crate::cluster::{GROUP, PATIENCE, wait_for};
+use crate::cluster::{GROUP, TIMEOUT, wait_for};
 use crate::mirror::MOUNT;
 use anyhow::{Context, Result, ensure};
 use wolfpack_lab::netns::{Netns, run};
@@ -64,7 +64,7 @@ impl Postgres {
         let to = cluster.lab.share_dir().join("pg");
         run("sh", &["-c", PACK, "pack", &bin.to_string_lossy(), &to.to_string_lossy()], None)?;
         let unpack = format!("tar -C {MOUNT} -xf /share/pg/data.tar && sync");
-        let unpacked = cluster.lab.machine(owner).run_for(&unpack, PATIENCE)?;
+        let unpacked = cluster.lab.machine(owner).run_for(&unpack, TIMEOUT)?;
         ensure!(unpacked.success(), "{}", unpacked.stderr);
         let (address, server) = (Cluster::cluster_address(), bin.join("postgres"));
         // After a power cut the number in the file may be another process's.

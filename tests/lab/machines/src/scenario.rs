@@ -27,7 +27,7 @@ const QUESTIONS: [(&str, &str); 6] = [
         "lsscsi -g; df -h /; cat /proc/mounts; dmsetup table; cat /proc/drbd; iscsiadm -m session -P 3",
     ),
 ];
-const QUESTION_PATIENCE: Duration = Duration::from_secs(20);
+const QUESTION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs a scenario on a lab; the name is that of the test.
 ///
@@ -178,7 +178,7 @@ fn keep_machine(machine: &Machine, to: &Path) -> Result<()> {
     }
     for (file, command) in QUESTIONS {
         // One that cannot answer any more is what the console is kept for.
-        let Ok(said) = machine.run_for(command, QUESTION_PATIENCE) else { break };
+        let Ok(said) = machine.run_for(command, QUESTION_TIMEOUT) else { break };
         fs::write(to.join(file), said.stdout + &said.stderr)?;
     }
     Ok(())

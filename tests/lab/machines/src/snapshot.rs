@@ -27,7 +27,7 @@ use crate::qemu::Qemu;
 /// Set: no snapshots, all machines boot.
 pub const COLD_VARIABLE: &str = "WOLFPACK_VM_COLD";
 /// Saving and loading take a second or two on a quiet host.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Longer than file systems leave the time of the last reading alone (relatime: a day).
 const UNUSED: Duration = Duration::from_secs(3 * 86_400);
@@ -151,7 +151,7 @@ fn save(machine: &mut Qemu) -> Result<()> {
     machine.qmp("migrate-set-parameters", &json!({"max-bandwidth": 100_000_000_000u64}))?;
     let to = format!("exec:cat > '{}'", half.display());
     machine.qmp("migrate", &json!({ "uri": to }))?;
-    wait_for("the snapshot", PATIENCE, || {
+    wait_for("the snapshot", TIMEOUT, || {
         let now = machine.qmp("query-migrate", &json!({})).map_err(|e| format!("{e:#}"))?;
         match now["status"].as_str() {
             Some("completed") => Ok(Ok(())),
@@ -171,7 +171,7 @@ fn save(machine: &mut Qemu) -> Result<()> {
 /// # Errors
 /// QEMU has not taken the snapshot, or the machine does not do what is to be done then.
 pub(crate) fn resume(machine: &Qemu) -> Result<()> {
-    wait_for("the snapshot to be loaded", PATIENCE, || {
+    wait_for("the snapshot to be loaded", TIMEOUT, || {
         let status = machine.qmp("query-status", &json!({})).map_err(|e| format!("{e:#}"))?;
         match status["status"].as_str() {
             Some("inmigrate") | None => Err(format!("it is {status}")),

@@ -7,7 +7,7 @@ use serde_json::Value;
 use wolfpack_admin::access::API_PORT;
 
 use crate::clock::wait_for;
-use crate::lab::{Lab, PATIENCE};
+use crate::lab::{Lab, TIMEOUT};
 use crate::process::Background;
 
 /// Ends when it is dropped.
@@ -93,7 +93,7 @@ pub fn start_all(lab: &Lab) -> Result<Vec<Background>> {
 /// The API is off there.
 pub fn console_link(lab: &Lab, node: &str) -> Result<String> {
     let listens = || TcpStream::connect(("127.0.0.1", API_PORT)).map_err(|e| e.to_string());
-    let wait = move || wait_for("the API to listen", PATIENCE, listens);
+    let wait = move || wait_for("the API to listen", TIMEOUT, listens);
     lab.node(node).netns()?.thread("lab-api", wait)?.join().expect("it does not panic")??;
     let said: Value = serde_json::from_str(&lab.wolfpack(node, &["--json", "console"])?)?;
     Ok(said["link"].as_str().context("no link")?.to_owned())

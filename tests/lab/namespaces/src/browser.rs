@@ -17,7 +17,7 @@ use crate::network::Wire;
 
 const DRIVER: &str = "chromedriver";
 /// Only ends what hangs.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// How the protocol names an element.
 const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
 
@@ -104,7 +104,7 @@ impl Browser {
             None => connect(),
         };
         let mut stream = connected.map_err(|e| e.to_string())?;
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         let body = if method == "POST" { body.to_string() } else { String::new() };
         write!(
             stream,
@@ -158,7 +158,7 @@ impl Browser {
 
     /// Waits until an expression is true.
     pub fn until(&self, expression: &str) {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         let script = json!({ "script": format!("return Boolean({expression})"), "args": [] });
         // It cannot be evaluated while the browser goes to another page.
         while self.try_ask("POST", "/execute/sync", &script) != Ok(Value::Bool(true)) {
@@ -178,7 +178,7 @@ impl Browser {
 
     /// Does something to an element as soon as that is possible. The page may just be drawing it anew.
     fn act(&self, selector: &str, how: &str, body: &Value) {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         loop {
             let wanted = json!({ "using": "css selector", "value": selector });
             let done = self.try_ask("POST", "/element", &wanted).and_then(|found| {

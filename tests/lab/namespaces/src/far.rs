@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 use crate::clock::wait_for;
-use crate::lab::{Lab, PATIENCE};
+use crate::lab::{Lab, TIMEOUT};
 use crate::netns::{Netns, output};
 use crate::network::Wire;
 use crate::process;
@@ -79,7 +79,7 @@ impl FarWitness {
     }
 
     fn wait_ready(&self) -> Result<()> {
-        wait_for("wolfpack-witness", PATIENCE, || {
+        wait_for("wolfpack-witness", TIMEOUT, || {
             self.ask(&["status"]).map_err(|e| format!("{e:#}"))
         })
         .map(drop)
@@ -110,7 +110,7 @@ impl FarWitness {
     /// # Errors
     /// It does not come to that.
     pub fn wait_status(&self, words: &str) -> Result<()> {
-        wait_for(&format!("'{words}' in the status of the witness"), PATIENCE, || {
+        wait_for(&format!("'{words}' in the status of the witness"), TIMEOUT, || {
             let said = self.ask(&["status"]).map_err(|e| format!("{e:#}"))?;
             if said.contains(words) { Ok(()) } else { Err(said) }
         })

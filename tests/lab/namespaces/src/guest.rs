@@ -15,7 +15,7 @@ use crate::network::Wire;
 
 const FLAGS: &str = "-m32 -O1 -Wall -Wextra -Werror -ffreestanding -fno-pie -no-pie -fno-toplevel-reorder -fno-strict-aliasing \
     -fno-stack-protector -mgeneral-regs-only -nostdlib -static -Wl,-N,-Ttext=0x100000,--build-id=none -xc -";
-const PATIENCE: Duration = Duration::from_mins(3);
+const TIMEOUT: Duration = Duration::from_mins(3);
 
 /// Compiles it.
 ///
@@ -68,7 +68,7 @@ fn converse(seen: &Arc<Mutex<Seen>>, last: &mut Instant, rest: Duration) -> io::
         &SocketAddr::from((Wire::Public.address(90), 7)),
         Duration::from_millis(500),
     )?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     lock(seen).connections += 1;
     while Arc::strong_count(seen) > 1 {
         let mut answer = [[0; 4]; 3];
@@ -105,7 +105,7 @@ impl Writer {
     /// None comes, or one was wrong or lost.
     pub fn look(&self) -> Result<Seen> {
         let before = lock(&self.0).blocks;
-        let seen = wait_for("the guest", PATIENCE, || {
+        let seen = wait_for("the guest", TIMEOUT, || {
             Some(*lock(&self.0))
                 .filter(|seen| seen.blocks > before + 3 || seen.is_damaged)
                 .ok_or_else(|| "it is silent".into())

@@ -27,9 +27,9 @@ use crate::watch::status::StatusWatcher;
 use crate::watch::verdict;
 
 /// How long anything may take before a scenario gives up. Generous: it only ends what hangs.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the service may take for one request.
-const ASK_PATIENCE: Duration = Duration::from_secs(10);
+const ASK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The demo's port.
 pub const PORT: u16 = 8080;
@@ -292,7 +292,7 @@ impl Lab {
     /// # Errors
     /// The service does not run or does not answer.
     pub fn status(&self, node: &str) -> Result<ClusterStatus> {
-        let mut client = ApiClient::connect(&self.node(node).socket(), ASK_PATIENCE)?;
+        let mut client = ApiClient::connect(&self.node(node).socket(), ASK_TIMEOUT)?;
         match client.request(&Request::ClusterStatus)? {
             Reply::Cluster(status) => Ok(*status),
             other => bail!("node {node} answered the question for the status by {other:?}"),
@@ -309,7 +309,7 @@ impl Lab {
         what: &str,
         mut look: impl FnMut(&ClusterStatus) -> Option<T>,
     ) -> Result<T> {
-        let waited = wait_for(&format!("{what} (as node {node} sees it)"), PATIENCE, || {
+        let waited = wait_for(&format!("{what} (as node {node} sees it)"), TIMEOUT, || {
             if let Err(lost) = self.can_answer(node) {
                 return Ok(Err(lost.context(format!("waiting for {what}"))));
             }
@@ -362,7 +362,7 @@ impl Lab {
     /// # Errors
     /// It is not in time.
     pub fn wait_answer(&self, from: &str, since_us: u64) -> Result<()> {
-        let waited = wait_for(&format!("an answer from node {from}"), PATIENCE, || {
+        let waited = wait_for(&format!("an answer from node {from}"), TIMEOUT, || {
             let answers = self.client.answers_since(since_us);
             if answers.iter().any(|a| a.asked_us >= since_us && a.node == from) {
                 return Ok(Ok(()));

@@ -10,7 +10,7 @@ use anyhow::Result;
 
 use crate::clock::wait_for;
 use crate::guest::{self, Writer};
-use crate::lab::{Lab, PATIENCE};
+use crate::lab::{Lab, TIMEOUT};
 use crate::process::Background;
 use crate::replicated::run;
 use crate::scenarios::Stage;
@@ -117,7 +117,7 @@ impl Hosts {
     pub fn start(&mut self, lab: &Lab, name: &'static str, program: &'static str) -> Result<()> {
         self.stop(name, program);
         let is_gone = || program != "libvirtd" || UnixStream::connect(socket(lab, name)).is_err();
-        wait_for("the former one to end", PATIENCE, || {
+        wait_for("the former one to end", TIMEOUT, || {
             is_gone().then_some(()).ok_or_else(String::new)
         })?;
         let (node, script) =
@@ -132,7 +132,7 @@ impl Hosts {
             (name, program),
             Background::start(&mut command, &node.dir().join(format!("{program}.log")))?,
         );
-        wait_for("libvirt", PATIENCE, || {
+        wait_for("libvirt", TIMEOUT, || {
             UnixStream::connect(socket(lab, name)).map(drop).map_err(|e| e.to_string())
         })
     }

@@ -14,7 +14,7 @@ use crate::lab::{Lab, cluster_address};
 use crate::netns;
 use crate::scenarios::Stage;
 
-pub const PATIENCE: Duration = Duration::from_mins(2);
+pub const TIMEOUT: Duration = Duration::from_mins(2);
 
 /// The programs of the newest PostgreSQL server of this machine. Without one, a path that does not exist.
 #[must_use]
@@ -118,9 +118,9 @@ pub fn create(stage: &mut Stage<'_>, script: &str, resource: &str) -> Result<()>
 /// # Errors
 /// That does not happen.
 pub fn serves(lab: &Lab, fit: impl Fn(&[InstanceStatus]) -> bool) -> Result<&'static str> {
-    wait_for("the database", PATIENCE, || {
+    wait_for("the database", TIMEOUT, || {
         std::thread::sleep(Duration::from_millis(100));
-        let client = wolfpack_client::Client::connect(&lab.node(asked(lab)).socket(), PATIENCE);
+        let client = wolfpack_client::Client::connect(&lab.node(asked(lab)).socket(), TIMEOUT);
         let reply =
             client.and_then(|mut client| client.request(&Request::GroupStatus { group: None }));
         let Ok(Reply::Groups { groups }) = reply else { return Err(format!("{reply:?}")) };

@@ -8,7 +8,7 @@ use std::path::Path;
 use anyhow::Result;
 
 use crate::clock::wait_for;
-use crate::lab::{Lab, PATIENCE, PORT};
+use crate::lab::{Lab, PORT, TIMEOUT};
 use crate::netns::{Netns, output};
 use crate::process::Background;
 use crate::replicated::run;
@@ -126,7 +126,7 @@ pub fn start_speaker(lab: &Lab, node: &str) -> Result<Background> {
         .replace("/run", &own.to_string_lossy())
         .replace("local as", &format!("{TIMES} local as"));
     let speaker = bird(node.netns()?, &own, &text)?;
-    wait_for("a BGP session", PATIENCE, || {
+    wait_for("a BGP session", TIMEOUT, || {
         match output(
             "birdc",
             &["-s", &own.join("bird.ctl").to_string_lossy(), "show protocols"],

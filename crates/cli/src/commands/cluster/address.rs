@@ -20,7 +20,7 @@ use crate::session::Session;
 use crate::wait::{Goal, Target, change_and_wait};
 
 const GROUP: &str = "cluster";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Args, Debug)]
 pub(crate) struct Place {
@@ -90,7 +90,7 @@ fn set_address(
         None => create(session, &group, properties)?,
     }
     let goal = Goal::Group(group.clone(), Target::Online);
-    change_and_wait(session, output, &Request::GroupOnline { group }, Some(PATIENCE), &goal)
+    change_and_wait(session, output, &Request::GroupOnline { group }, Some(TIMEOUT), &goal)
 }
 
 /// All of it or nothing.
@@ -163,10 +163,10 @@ fn change(
     }
     let goal = Goal::Resource(resource.clone(), Target::Offline);
     let request = Request::ResourceOffline { resource: resource.clone() };
-    change_and_wait(session, output, &request, Some(PATIENCE), &goal)?;
+    change_and_wait(session, output, &request, Some(TIMEOUT), &goal)?;
     let goal = Goal::Resource(resource.clone(), Target::Online);
     let request = Request::ResourceOnline { resource };
-    change_and_wait(session, output, &request, Some(PATIENCE), &goal)
+    change_and_wait(session, output, &request, Some(TIMEOUT), &goal)
 }
 
 /// The network whose nodes have addresses beside this one.

@@ -15,11 +15,11 @@ use crate::output::Output;
 use crate::session::Session;
 
 /// Groups may take long to go offline.
-const STOP_PATIENCE: Duration = Duration::from_mins(30);
+const STOP_TIMEOUT: Duration = Duration::from_mins(30);
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// The leases of lost nodes are waited for.
-const RESTORE_PATIENCE: Duration = Duration::from_secs(60);
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What follows from a restore.
 const RESTORE_RISK: &str = "\
@@ -61,7 +61,7 @@ impl Restore {
             ));
         }
         let file = absolute(&self.file)?;
-        let session = session.patient(RESTORE_PATIENCE);
+        let session = session.waiting_at_least(RESTORE_TIMEOUT);
         let restore = |access_from| Request::Restore {
             file: file.clone(),
             dead: self.dead.clone(),
@@ -110,7 +110,7 @@ impl Restore {
         }
         output.progress(&format!("the present database is saved in {saved}"));
         output.progress("all groups go offline, and all nodes restart");
-        let until = Instant::now() + STOP_PATIENCE;
+        let until = Instant::now() + STOP_TIMEOUT;
         while !session.service().status().is_ok_and(|s| s.state == ServiceState::Empty) {
             if Instant::now() >= until {
                 let what = "the cluster service of this node has not restarted";
@@ -147,7 +147,7 @@ fn tell_of_tokens(session: &Session, output: &mut Output) {
 
 /// The restore is refused, and changes nothing, as long as another node still stops or starts.
 fn when_all_are_back(session: &Session, request: &Request) -> Result<Reply, Failure> {
-    let until = Instant::now() + RESTORE_PATIENCE;
+    let until = Instant::now() + RESTORE_TIMEOUT;
     loop {
         match session.ask(request) {
             Err(failure) if failure.exit == Exit::Invalid && Instant::now() < until => {

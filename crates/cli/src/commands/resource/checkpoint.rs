@@ -18,7 +18,7 @@ use crate::session::Session;
 const PERIOD: Duration = Duration::from_millis(100);
 
 /// A copy of many files takes a while, and is waited for so long at least.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Carries out the command.
 pub(crate) fn copy(session: &Session, output: &mut Output, name: &str) -> Result<(), Failure> {
@@ -71,7 +71,7 @@ fn find(session: &Session, name: &str) -> Result<ResourceStatus, Failure> {
 
 /// What the node with the files says; empty: all is copied.
 fn answer(session: &Session, key: &str, word: &str) -> Result<String, Failure> {
-    let until = Instant::now() + session.timeout().max(PATIENCE);
+    let until = Instant::now() + session.timeout().max(TIMEOUT);
     let request = Request::TreeGet { key: key.into(), name: Some(checkpoints::ANSWER.into()) };
     while Instant::now() < until {
         match session.ask(&request) {

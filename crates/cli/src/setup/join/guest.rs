@@ -17,7 +17,7 @@ use zeroize::Zeroizing;
 use super::JoinOptions;
 use super::ledger::ANOTHER;
 use super::token::Token;
-use super::wire::{Answer, Application, PATIENCE, TokenVerdict, hear, opening, say, take};
+use super::wire::{Answer, Application, TIMEOUT, TokenVerdict, hear, opening, say, take};
 use crate::exit::{Exit, Failure};
 use crate::output::{Output, SETUP_LOG};
 use crate::session::Session;
@@ -209,8 +209,8 @@ fn converse(
     key: NodeKey,
     application: &Application,
 ) -> io::Result<Result<Answer, Failure>> {
-    host.set_read_timeout(Some(PATIENCE))?;
-    host.set_write_timeout(Some(PATIENCE))?;
+    host.set_read_timeout(Some(TIMEOUT))?;
+    host.set_write_timeout(Some(TIMEOUT))?;
     let mut fresh: Fresh = Zeroizing::new([0; 48]);
     getrandom::fill(fresh.as_mut_slice()).map_err(io::Error::other)?;
     let caller = Caller::new(End::Guest, &token.secret, key, &fresh);

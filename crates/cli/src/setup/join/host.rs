@@ -24,7 +24,7 @@ use super::TokenOptions;
 use super::config::{Host, make};
 use super::ledger::{ANOTHER, Ledger, Look, open_in_words};
 use super::token::Token;
-use super::wire::{Answer, Application, MAGIC, PATIENCE, Timed, TokenVerdict, hear, say, take};
+use super::wire::{Answer, Application, MAGIC, TIMEOUT, Timed, TokenVerdict, hear, say, take};
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
 use crate::session::Session;
@@ -262,7 +262,7 @@ fn serve(guest: TcpStream, stranger: Stranger, door: &Door) -> io::Result<String
             (Answer::Refused { what: e.what, advice: e.advice }, told)
         }
     };
-    guest.extend(PATIENCE);
+    guest.extend(TIMEOUT);
     say(&mut guest, &mut channel, &answer)?;
     Ok(told)
 }
@@ -312,7 +312,7 @@ fn take_in(
 
 /// Asks again while the cluster regroups.
 fn insist(mut ask: impl FnMut() -> Result<Reply, Failure>) -> Result<Reply, Failure> {
-    let end = Instant::now() + PATIENCE / 2;
+    let end = Instant::now() + TIMEOUT / 2;
     let mut again = false;
     loop {
         match ask() {
@@ -430,7 +430,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut guest = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (accepted, _) = listener.accept().unwrap();
-        let door = Door::new(at("no-service"), PATIENCE, places);
+        let door = Door::new(at("no-service"), TIMEOUT, places);
         let stranger = door.strangers.enter(&accepted).unwrap();
         let host = thread::spawn(move || serve(accepted, stranger, &door));
 
@@ -462,7 +462,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let at = |name: &str| dir.path().join(name);
         let places = Places { config: at("toml"), key: at("key"), state: at("s"), run: at("r") };
-        let door = Arc::new(Door::new(at("no-service"), PATIENCE, places));
+        let door = Arc::new(Door::new(at("no-service"), TIMEOUT, places));
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         thread::spawn(move || listen(&listener, &door));

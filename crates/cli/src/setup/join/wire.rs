@@ -19,7 +19,7 @@ pub(super) const MAGIC: &[u8; 8] = b"WPJOIN\0\x01";
 /// A configuration with 64 nodes is far shorter.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// Between two words of the other machine. The host first has all members know the guest.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The host's first byte: how it is with the token.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -78,13 +78,13 @@ pub(super) struct Timed {
 }
 
 impl Timed {
-    pub(super) fn new(stream: TcpStream, patience: Duration) -> Self {
-        Self { stream, end: Instant::now() + patience }
+    pub(super) fn new(stream: TcpStream, timeout: Duration) -> Self {
+        Self { stream, end: Instant::now() + timeout }
     }
 
     /// From now on so long.
-    pub(super) fn extend(&mut self, patience: Duration) {
-        self.end = Instant::now() + patience;
+    pub(super) fn extend(&mut self, timeout: Duration) {
+        self.end = Instant::now() + timeout;
     }
 
     fn left(&self) -> io::Result<Duration> {

@@ -12,7 +12,7 @@ use wolfpack_admin::copies::size;
 use super::{Mariadb, with_more_files};
 use crate::cluster::Peer;
 use crate::engine::{LOOK, field};
-use crate::process::{self, PATIENCE, Tool, end, wait};
+use crate::process::{self, TIMEOUT, Tool, end, wait};
 use crate::transfer;
 
 const BACKUP: &str = "mariadb-backup";
@@ -83,7 +83,7 @@ impl Mariadb<'_> {
         ensure!(is_plain, "the backup names an unreadable position");
         site.shell(REMOVE_NOTES, &[])?;
         let set = format!("SET GLOBAL gtid_slave_pos = '{position}'");
-        self.with_closed_server(|engine| engine.sql(&set, PATIENCE).map(drop))
+        self.with_closed_server(|engine| engine.sql(&set, TIMEOUT).map(drop))
     }
 
     pub(super) fn load_dump(&mut self, source: SocketAddr) -> Result<()> {

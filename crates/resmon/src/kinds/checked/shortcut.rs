@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::time::Duration;
 
 /// For the connection, and again for the answer: together the least `check_timeout_ms`.
-const PATIENCE: Duration = Duration::from_millis(50);
+const TIMEOUT: Duration = Duration::from_millis(50);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Shortcut {
@@ -39,10 +39,10 @@ impl Shortcut {
 
     /// The result, if it is quick and plain.
     pub(super) fn ask(&self) -> Option<Result<(), Failure>> {
-        let mut stream = TcpStream::connect_timeout(&self.server, PATIENCE).ok()?;
+        let mut stream = TcpStream::connect_timeout(&self.server, TIMEOUT).ok()?;
         let Some(request) = &self.request else { return Some(Ok(())) };
-        stream.set_read_timeout(Some(PATIENCE)).ok()?;
-        stream.set_write_timeout(Some(PATIENCE)).ok()?;
+        stream.set_read_timeout(Some(TIMEOUT)).ok()?;
+        stream.set_write_timeout(Some(TIMEOUT)).ok()?;
         stream.write_all(request.as_bytes()).ok()?;
         // Unread data would make the close a reset, which some servers log.
         let mut answer = vec![0; 64 << 10];

@@ -21,7 +21,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use wolfpack_diskarb::arbiter::{Flow, PATIENCE};
+use wolfpack_diskarb::arbiter::{Flow, TIMEOUT};
 use wolfpack_diskarb::data::{DataDisk, Valve};
 use wolfpack_diskarb::gate::{self, Gate, State};
 use wolfpack_diskarb::locate::{LocateError, locate};
@@ -317,8 +317,8 @@ impl ResourceType for PhysicalDisk {
         let Some(Online { gate, .. }) = self.online.take() else { return self.end.terminate() };
         let go_on = || if authority.cancelled() { Err(Fault("terminated".into())) } else { Ok(()) };
         let policy = self.properties.holders;
-        let patience = self.properties.holders_timeout;
-        storage::unmount(&gate, policy, patience, &go_on)?;
+        let timeout = self.properties.holders_timeout;
+        storage::unmount(&gate, policy, timeout, &go_on)?;
         if let Some(group) = self.volumes(&gate).group() {
             group.deactivate(&go_on)?;
         }
@@ -354,7 +354,7 @@ impl ResourceType for PhysicalDisk {
     fn looks_alive(&mut self) -> Result<(), Fault> {
         self.still_held()?;
         let Some(online) = &mut self.online else { return Err("the disk is not online".into()) };
-        online.volumes.iter_mut().try_for_each(|volume| volume.health.follow_up(PATIENCE))?;
+        online.volumes.iter_mut().try_for_each(|volume| volume.health.follow_up(TIMEOUT))?;
         match online.gate.state().map_err(|e| Fault::of(&e))? {
             State::Open(_) => {}
             State::Held => {
@@ -386,7 +386,7 @@ impl ResourceType for PhysicalDisk {
         let Some(online) = &mut self.online else { return Err("the disk is not online".into()) };
         // A mirror's volume has no controllers that change over.
         let (wait, limit) = match self.source {
-            Source::Shared(_) => (SILENCE_REPORTED, PATIENCE),
+            Source::Shared(_) => (SILENCE_REPORTED, TIMEOUT),
             Source::Mirror(_) => (self.properties.read_timeout, self.properties.read_timeout),
         };
         online.volumes.iter_mut().try_for_each(|volume| volume.health.check(wait, limit))

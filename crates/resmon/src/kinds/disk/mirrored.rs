@@ -16,15 +16,15 @@ pub(super) struct Mirrored {
     /// From the first start on.
     drbd: Option<Drbd>,
     /// How long it may be frozen.
-    patience: Duration,
+    timeout: Duration,
     frozen_since: Cell<Option<Instant>>,
     /// The agent has refused the last start: this node's copy cannot serve.
     pub(super) refused: bool,
 }
 
 impl Mirrored {
-    pub(super) const fn new(name: String, patience: Duration) -> Self {
-        Self { name, drbd: None, patience, frozen_since: Cell::new(None), refused: false }
+    pub(super) const fn new(name: String, timeout: Duration) -> Self {
+        Self { name, drbd: None, timeout, frozen_since: Cell::new(None), refused: false }
     }
 
     /// Has this node's copy made primary. Its device, and what keeps it so until a gate stands on it.
@@ -58,7 +58,7 @@ impl Mirrored {
         self.frozen_since.set(since);
         let trouble = if !device.is_some_and(|d| d.primary && d.disk == Disk::UpToDate) {
             "has failed: see the kernel log"
-        } else if since.is_some_and(|since| since.elapsed() > self.patience) {
+        } else if since.is_some_and(|since| since.elapsed() > self.timeout) {
             "stays frozen without the other: see 'journalctl -u wolfpack-mirror'"
         } else {
             return Ok(());

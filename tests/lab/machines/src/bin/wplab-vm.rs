@@ -13,7 +13,7 @@ use xtask::programs::AS_FOR_TESTS;
 use xtask::{setup, step};
 
 /// How long a single command in a machine may take.
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A cluster of virtual machines to play with.
 #[derive(Parser, Debug)]
@@ -128,7 +128,7 @@ fn shell(options: &Shell) -> Result<()> {
     if options.command.is_empty() {
         return visit::shell(lab, &options.machine);
     }
-    let out = visit::run(lab, &options.machine, &options.command.join(" "), PATIENCE)?;
+    let out = visit::run(lab, &options.machine, &options.command.join(" "), TIMEOUT)?;
     // Their order is not known. Progress comes before results.
     eprint!("{}", out.stderr);
     print!("{}", out.stdout);

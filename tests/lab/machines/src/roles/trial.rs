@@ -26,7 +26,7 @@ use wolfpack_lab::watch::address::AddressWatcher;
 use wolfpack_lab::watch::verdict;
 use xtask::step::root;
 
-use crate::cluster::{PATIENCE, wait_for};
+use crate::cluster::{TIMEOUT, wait_for};
 use crate::mirror::{power_on, says, volume_groups};
 use crate::role_disk::RoleDisk;
 use crate::scenario::with_cluster;
@@ -60,7 +60,7 @@ impl Trial {
         );
         let on = |node: &str, command: &str| {
             let script = format!("set -e\n{functions}\n{command}");
-            cluster.lab.machine(node).run_for(&script, 3 * PATIENCE)?.ok()
+            cluster.lab.machine(node).run_for(&script, 3 * TIMEOUT)?.ok()
         };
         let options = if cluster.options.lab.containers {
             format!("options | sed 's/--mirror [^ ]* --on [^ ]*/--disk lab{host}/'")

@@ -11,7 +11,7 @@ use anyhow::{Result, anyhow};
 
 use super::stage::Stage;
 use crate::clock::wait_for;
-use crate::lab::PATIENCE;
+use crate::lab::TIMEOUT;
 use crate::netns::Netns;
 
 /// The server is in the package redis-tools too, under another name.
@@ -48,7 +48,7 @@ impl Asker {
     /// Waits until more is acknowledged than now.
     pub(super) fn wait_more(&self) -> Result<()> {
         let before = self.acknowledged.load(Ordering::SeqCst);
-        wait_for(&format!("{} to be acknowledged", self.what), PATIENCE, || {
+        wait_for(&format!("{} to be acknowledged", self.what), TIMEOUT, || {
             match self.acknowledged.load(Ordering::SeqCst) {
                 now if now > before + 10 => Ok(()),
                 now => Err(format!("{now} are, and {before} were before")),
@@ -66,7 +66,7 @@ impl Asker {
 
 /// Waits until a group is online on a node.
 pub(super) fn wait_online(stage: &Stage<'_>, node: &str, group: &str) -> Result<()> {
-    wait_for(&format!("group {group} to be online on node {node}"), PATIENCE, || {
+    wait_for(&format!("group {group} to be online on node {node}"), TIMEOUT, || {
         match stage.lab.wait_online(node, group) {
             Ok(owner) if owner == node => Ok(()),
             Ok(owner) => Err(format!("it is on node {owner}")),

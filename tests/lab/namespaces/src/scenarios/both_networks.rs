@@ -6,7 +6,7 @@ use wolfpack_admin::api::ServiceState;
 
 use super::stage::{GROUP, Stage, running};
 use crate::clock::{now_us, wait_for};
-use crate::lab::PATIENCE;
+use crate::lab::TIMEOUT;
 use crate::network::Wire;
 
 pub(super) fn run(stage: &mut Stage<'_>) -> Result<()> {
@@ -14,7 +14,7 @@ pub(super) fn run(stage: &mut Stage<'_>) -> Result<()> {
     stage.lab.switch.part("a", "b", Wire::Public)?;
     stage.lab.switch.fail(Wire::Private, true)?;
     stage.strike("the nodes cannot hear each other on any network", at);
-    let winner = wait_for("one side alone to form a view", PATIENCE, || alone(stage))
+    let winner = wait_for("one side alone to form a view", TIMEOUT, || alone(stage))
         .with_context(|| stage.lab.diagnosis())?;
     let loser = stage.lab.other(winner).name();
     stage.say(&format!("node {winner} won the witness"));

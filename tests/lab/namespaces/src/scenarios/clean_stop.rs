@@ -6,14 +6,14 @@ use wolfpack_types::event::EventKind;
 use wolfpack_types::heartbeat::Reach;
 
 use super::stage::{GROUP, Stage};
-use crate::lab::PATIENCE;
+use crate::lab::TIMEOUT;
 use crate::node::Daemon;
 
 pub(super) fn run(stage: &mut Stage<'_>) -> Result<()> {
     let owner = stage.owner("a")?;
     let other = stage.lab.other(&owner).name();
     let id = stage.lab.node(&owner).host();
-    let (at, end) = stage.lab.node(&owner).stop_cleanly(PATIENCE)?;
+    let (at, end) = stage.lab.node(&owner).stop_cleanly(TIMEOUT)?;
     stage.strike(&format!("wolfpackd on node {owner}, the owner, is asked to stop"), at);
     ensure!(end.how == "exit status: 0", "it did not end well: {}", end.how);
     stage.wait_moved(other, at)?;

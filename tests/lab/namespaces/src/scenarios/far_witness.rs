@@ -8,7 +8,7 @@ use wolfpack_types::membership::shown_place;
 use super::stage::Stage;
 use crate::clock::{now_us, wait_for};
 use crate::far::FarWitness;
-use crate::lab::PATIENCE;
+use crate::lab::TIMEOUT;
 use crate::netns::run;
 use crate::network::Wire;
 
@@ -66,7 +66,7 @@ fn split(stage: &mut Stage<'_>) -> Result<()> {
         let status = stage.lab.status(node).ok().filter(|s| s.quorum.has_quorum);
         status.and_then(|s| s.view).is_some_and(|view| view.members == [*node])
     };
-    let winner = wait_for("one node to go on alone", PATIENCE, || {
+    let winner = wait_for("one node to go on alone", TIMEOUT, || {
         ["a", "b"].into_iter().find(is_alone).ok_or_else(|| "neither does".to_owned())
     })?;
     let loser = stage.lab.other(winner).name();

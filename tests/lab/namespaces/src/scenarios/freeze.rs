@@ -10,7 +10,7 @@ use nix::sys::signal::Signal;
 
 use super::stage::{GROUP, Stage};
 use crate::clock::{now_us, wait_for};
-use crate::lab::PATIENCE;
+use crate::lab::TIMEOUT;
 
 const FROZEN: Duration = Duration::from_secs(10);
 
@@ -22,14 +22,14 @@ pub(super) fn run(stage: &mut Stage<'_>) -> Result<()> {
     stage.lab.node(&owner).signal_all(Signal::SIGSTOP)?;
     stage.strike(&format!("node {owner}, the owner, freezes"), at);
     stage.wait_moved(other, at)?;
-    wait_for("ten seconds to pass", PATIENCE, || {
+    wait_for("ten seconds to pass", TIMEOUT, || {
         let passed = now_us() - at;
         if u128::from(passed) >= FROZEN.as_micros() { Ok(()) } else { Err("they have not".into()) }
     })?;
     let thawed = now_us();
     stage.lab.node(&owner).signal_all(Signal::SIGCONT)?;
     stage.say(&format!("node {owner} thaws"));
-    wait_for("the thawed node to rejoin", PATIENCE, || match stage.lab.status(&owner) {
+    wait_for("the thawed node to rejoin", TIMEOUT, || match stage.lab.status(&owner) {
         Ok(status) if status.incarnation > before && status.view.is_some() => Ok(()),
         Ok(status) => Err(format!("it still is life {}", status.incarnation)),
         Err(e) => Err(e.to_string()),

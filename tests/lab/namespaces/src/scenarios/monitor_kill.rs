@@ -10,7 +10,7 @@ use anyhow::{Result, ensure};
 use wolfpack_types::event::EventKind;
 
 use super::stage::{GROUP, Stage, running};
-use crate::lab::PATIENCE;
+use crate::lab::TIMEOUT;
 
 const STUBBORN: &str = "stubborn";
 
@@ -73,7 +73,7 @@ pub(super) fn run(stage: &mut Stage<'_>) -> Result<()> {
 }
 
 fn wait_until(mark: &Path, state: &str) -> Result<()> {
-    crate::clock::wait_for(&format!("the application to be {state}"), PATIENCE, || {
+    crate::clock::wait_for(&format!("the application to be {state}"), TIMEOUT, || {
         let said = std::fs::read_to_string(mark).unwrap_or_default();
         if said.trim() == state { Ok(()) } else { Err(said) }
     })
@@ -84,12 +84,10 @@ fn kill_monitor(stage: &mut Stage<'_>, owner: &str, when: &str) -> Result<u64> {
     let pid = node.monitor()?;
     let at = node.kill(pid)?;
     stage.strike(&format!("the resource monitor of node {owner} is killed {when}"), at);
-    crate::clock::wait_for("another monitor", PATIENCE, || {
-        match stage.lab.node(owner).monitor() {
-            Ok(new) if new != pid => Ok(()),
-            Ok(_) => Err("the killed one is still there".into()),
-            Err(e) => Err(e.to_string()),
-        }
+    crate::clock::wait_for("another monitor", TIMEOUT, || match stage.lab.node(owner).monitor() {
+        Ok(new) if new != pid => Ok(()),
+        Ok(_) => Err("the killed one is still there".into()),
+        Err(e) => Err(e.to_string()),
     })?;
     Ok(at)
 }

@@ -13,7 +13,7 @@ use wolfpack_types::networks::{InterfaceState, NetworkState};
 
 use super::stage::{GROUP, Stage};
 use crate::clock::{now_us, wait_for};
-use crate::lab::PATIENCE;
+use crate::lab::TIMEOUT;
 use crate::network::Wire;
 use crate::shim::{Badness, Shim};
 
@@ -215,7 +215,7 @@ fn networks(stage: &Stage<'_>, node: &str) -> Result<Vec<NetworkStatus>> {
 /// Waits until node b shows this state of a network.
 fn wait_state(stage: &Stage<'_>, wire: Wire, wanted: NetworkState) -> Result<NetworkStatus> {
     let what = format!("network '{}' to be {wanted}", wire.name());
-    let found = wait_for(&what, PATIENCE, || {
+    let found = wait_for(&what, TIMEOUT, || {
         let all = networks(stage, "b").map_err(|e| format!("{e:#}"))?;
         let found = all.into_iter().find(|n| n.name == wire.name());
         found.filter(|n| n.state == Some(wanted)).ok_or_else(|| "it is not".to_owned())
@@ -229,7 +229,7 @@ fn wait_path(
     what: &str,
     wanted: impl Fn(&wolfpack_admin::api::PathDetail) -> bool,
 ) -> Result<()> {
-    wait_for(what, PATIENCE, || {
+    wait_for(what, TIMEOUT, || {
         let all = networks(stage, "b").map_err(|e| format!("{e:#}"))?;
         let paths: Vec<_> = all.iter().flat_map(|n| &n.paths).collect();
         if !paths.is_empty() && paths.iter().all(|path| wanted(path)) {

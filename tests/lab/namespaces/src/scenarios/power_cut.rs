@@ -7,7 +7,7 @@ use wolfpack_types::event::{EventId, EventKind};
 
 use super::stage::{GROUP, Stage};
 use crate::clock::wait_for;
-use crate::lab::PATIENCE;
+use crate::lab::TIMEOUT;
 
 pub(super) fn run(stage: &mut Stage<'_>) -> Result<()> {
     let owner = stage.owner("a")?;
@@ -62,7 +62,7 @@ fn told(stage: &Stage<'_>, node: &str, event: EventId, lost: &str) -> Result<Str
 /// Waits until a node has an event of another in its log.
 fn wait_learned(stage: &Stage<'_>, node: &str, event: EventId) -> Result<()> {
     let wanted = format!("\"id\":\"{event}\"");
-    wait_for(&format!("event {event} in the log of node {node}"), PATIENCE, || {
+    wait_for(&format!("event {event} in the log of node {node}"), TIMEOUT, || {
         let all = stage.lab.wolfpack(node, &["events", "--all-nodes", "--json"]);
         let all = all.map_err(|e| e.to_string())?;
         all.contains(&wanted).then_some(()).ok_or_else(|| "it is not there".to_owned())

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 
 use super::stage::{GROUP, Stage};
 use crate::clock::{now_us, wait_for};
-use crate::lab::PATIENCE;
+use crate::lab::TIMEOUT;
 use crate::node::Daemon;
 use crate::san::{Lun, San};
 
@@ -162,7 +162,7 @@ pub(super) fn witness_moved_away(stage: &mut Stage<'_>) -> Result<()> {
     })?;
     stage.command("a", &["group", "create", "made-meanwhile"])?;
     let log = stage.lab.node("a").dir().join("service.log");
-    wait_for("the former witness to be told", PATIENCE, || {
+    wait_for("the former witness to be told", TIMEOUT, || {
         let text = std::fs::read_to_string(&log).map_err(|e| e.to_string())?;
         let told = text.contains("is marked as replaced");
         told.then_some(()).ok_or_else(|| "it was not".to_owned())
@@ -195,7 +195,7 @@ pub(super) fn evict(stage: &mut Stage<'_>) -> Result<()> {
     service.set_restart(false);
     stage.command("a", &["node", "evict", "c"])?;
     stage.strike("node c is evicted", now_us());
-    let end = stage.lab.node("c").daemon(Daemon::Service)?.wait_end(pid, PATIENCE)?;
+    let end = stage.lab.node("c").daemon(Daemon::Service)?.wait_end(pid, TIMEOUT)?;
     ensure!(end.how == "exit status: 77", "node c did not end as evicted: {}", end.how);
     stage.lab.wait_members(&["a", "b"])?;
     stage.lab.wait_status("a", "no votes of node c", |s| {
@@ -245,7 +245,7 @@ pub(super) fn force(stage: &mut Stage<'_>) -> Result<()> {
 /// Forces a quorum on node a; its service may just be ending its former instance, which had the group.
 fn force_when_there(stage: &Stage<'_>, dead: &str) -> Result<Result<String>> {
     let args = ["quorum", "force", "--dead", dead, "--yes"];
-    wait_for("node a's next life to answer", PATIENCE, || match stage.lab.wolfpack("a", &args) {
+    wait_for("node a's next life to answer", TIMEOUT, || match stage.lab.wolfpack("a", &args) {
         Err(e)
             if ["exit status: 7", "is stopping"].iter().any(|w| format!("{e:#}").contains(w)) =>
         {

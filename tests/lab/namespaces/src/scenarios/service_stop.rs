@@ -8,7 +8,7 @@ use nix::sys::signal::Signal;
 
 use super::stage::{GROUP, Stage};
 use crate::clock::{now_us, wait_for};
-use crate::lab::PATIENCE;
+use crate::lab::TIMEOUT;
 use crate::node::Daemon;
 
 const STOPPED: Duration = Duration::from_secs(10);
@@ -23,7 +23,7 @@ pub(super) fn run(stage: &mut Stage<'_>) -> Result<()> {
     stage.wait_stopped(&owner)?;
     stage.say(&format!("the guard of node {owner} holds the resources"));
     stage.wait_moved(other, at)?;
-    wait_for("ten seconds to pass", PATIENCE, || {
+    wait_for("ten seconds to pass", TIMEOUT, || {
         let passed = now_us() - at;
         if u128::from(passed) >= STOPPED.as_micros() { Ok(()) } else { Err("they have not".into()) }
     })?;
@@ -31,7 +31,7 @@ pub(super) fn run(stage: &mut Stage<'_>) -> Result<()> {
     stage.lab.node(&owner).signal(Daemon::Service, Signal::SIGCONT)?;
     stage.say(&format!("wolfpackd on node {owner} is woken (SIGCONT)"));
     let service = stage.lab.node(&owner).daemon(Daemon::Service)?;
-    let end = service.wait_end(pid, PATIENCE)?;
+    let end = service.wait_end(pid, TIMEOUT)?;
     stage.say(&format!("it found that it is out, and ended itself ({})", end.how));
     stage.lab.wait_members(&["a", "b"])?;
     let after = stage.lab.status(&owner)?.incarnation;

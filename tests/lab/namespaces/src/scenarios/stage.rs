@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use wolfpack_types::Times;
 
 use crate::clock::{now_us, wait_for};
-use crate::lab::{Lab, LabOptions, PATIENCE, PORT, cluster_address};
+use crate::lab::{Lab, LabOptions, PORT, TIMEOUT, cluster_address};
 use crate::network::Wire;
 use crate::node::Node;
 use crate::san::{Lun, San};
@@ -156,7 +156,7 @@ impl<'a> Stage<'a> {
         let since = now_us();
         self.lab.wait_answer(owner, since)?;
         let mac = self.lab.node(owner).mac(Wire::Public);
-        wait_for(&format!("node {owner} to answer ARP and write to the disk"), PATIENCE, || {
+        wait_for(&format!("node {owner} to answer ARP and write to the disk"), TIMEOUT, || {
             match self.lab.address.last_answer_of(mac) {
                 Some(at) if at > since => {}
                 seen => return Err(format!("its last ARP answer was at {seen:?}")),
@@ -223,7 +223,7 @@ impl<'a> Stage<'a> {
     /// # Errors
     /// Something of it is left.
     pub fn wait_stopped(&self, node: &str) -> Result<()> {
-        wait_for(&format!("everything of the group to end on node {node}"), PATIENCE, || {
+        wait_for(&format!("everything of the group to end on node {node}"), TIMEOUT, || {
             let left = running(self.lab.node(node)).map_err(|e| e.to_string())?;
             if left.is_empty() { Ok(()) } else { Err(format!("processes {left:?} are left")) }
         })
@@ -282,7 +282,7 @@ impl<'a> Stage<'a> {
         wanted: impl Fn(&wolfpack_types::event::EventKind) -> bool,
     ) -> Result<wolfpack_admin::api::StampedEvent> {
         let node = self.lab.node(node);
-        wait_for(&format!("event '{what}' of node {}", node.name()), PATIENCE, || {
+        wait_for(&format!("event '{what}' of node {}", node.name()), TIMEOUT, || {
             node.event_since(since_us, &wanted).ok_or_else(|| "it is not in its log".to_owned())
         })
         .with_context(|| self.lab.diagnosis())

@@ -25,7 +25,7 @@ pub const PERIOD: Duration = Duration::from_millis(5);
 /// to each other, which costs them much processor time.
 const UNSERVED_PERIOD_US: u64 = 100_000;
 /// A request without an answer is given up after this.
-const PATIENCE_US: u64 = 1_000_000;
+const TIMEOUT_US: u64 = 1_000_000;
 const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: web\r\nConnection: close\r\n\r\n";
 const ANSWER_MAX: usize = 4096;
 
@@ -172,7 +172,7 @@ fn ask(shared: &Shared<Notes>, server: SocketAddrV4, period: Duration) {
             _ => Progress::Pending,
         };
         pending.retain_mut(|p| match step(p) {
-            Progress::Pending if now_us() < p.asked_us + PATIENCE_US => true,
+            Progress::Pending if now_us() < p.asked_us + TIMEOUT_US => true,
             Progress::Answered(node) => {
                 let answer = Answer { asked_us: p.asked_us, at_us: now_us(), node };
                 shared.notes().answers.push(answer);

@@ -1,5 +1,5 @@
 //! Back-offs and timeouts of regroups. All retries use one exponential back-off ([`Again`]), and
-//! [`Patience`] holds their state. This module also computes how long an attempt to form a view may
+//! [`BackOffs`] holds their state. This module also computes how long an attempt to form a view may
 //! take, and how long its promisers wait for it.
 
 use std::collections::BTreeMap;
@@ -39,7 +39,7 @@ impl Again {
 
 /// This node's record of failed attempts.
 #[derive(Debug, Default)]
-pub(crate) struct Patience {
+pub(crate) struct BackOffs {
     /// Earliest time for this node's next attempt, after one has failed or while another node
     /// finishes its own.
     back_off: Instant,
@@ -76,7 +76,7 @@ struct WitnessPart {
     out_of_reach: bool,
 }
 
-impl Patience {
+impl BackOffs {
     pub(super) fn new(now: Instant) -> Self {
         Self { back_off: now, ..Self::default() }
     }
@@ -180,8 +180,8 @@ impl Patience {
     }
 
     /// Records the number of timeout doublings in the `Prepare` that this node has promised.
-    pub(super) fn promised_to(&mut self, patience: u8) {
-        self.promised = u32::from(patience).min(DOUBLINGS_MAX);
+    pub(super) fn promised_to(&mut self, doublings: u8) {
+        self.promised = u32::from(doublings).min(DOUBLINGS_MAX);
     }
 
     /// How often an attempt's timeout is doubled. A disk or network that is slower than the
@@ -257,17 +257,17 @@ impl Core {
     pub(crate) fn on_nack(&mut self, now: Instant, from: NodeInc, counter: u64, refused: bool) {
         self.membership.saw_counter(counter);
         let wait = if refused {
-            self.membership.patience.refused(now);
+            self.membership.back_offs.refused(now);
             self.refused_by(from.node);
             self.refused_by_earlier_force(from.node);
             let has_view = |p: &Peer| p.standing.installed > Ballot::default();
             if !self.membership.peers.get(&from.node).is_some_and(has_view) {
                 // The voter has no view either, but distrusts this node: go on without it.
-                self.membership.patience.suspend(from, now);
+                self.membership.back_offs.suspend(from, now);
             }
             self.yield_budget() * 3
         } else {
-            self.membership.patience.was_outbid();
+            self.membership.back_offs.was_outbid();
             self.rank_back_off()
         };
         self.give_up(now, wait, &format!("node {} did not promise", from.node));
@@ -288,7 +288,7 @@ impl Core {
 
     /// The current timeout of one attempt, with or without the witness.
     pub(crate) fn attempt_budget(&self, witness: bool) -> Duration {
-        self.budget(witness, self.membership.patience.doublings(false))
+        self.budget(witness, self.membership.back_offs.doublings(false))
     }
 
     /// The timeout of an attempt with the given number of doublings.
@@ -301,11 +301,11 @@ impl Core {
 
     /// The number of timeout doublings for the next attempt. A creation gets the maximum: no other
     /// node can create the cluster meanwhile, and an administrator would have to repeat it.
-    pub(crate) fn patience(&self, members: &Members, creating: bool, witness: bool) -> u32 {
+    pub(crate) fn doublings(&self, members: &Members, creating: bool, witness: bool) -> u32 {
         let m = &self.membership;
         let joins = m.installed.as_ref().is_some_and(|v| members.keys().any(|&n| !v.has_node(n)));
         // No extra time for a join with the witness: it renews no lease during an attempt.
-        if creating { DOUBLINGS_MAX } else { m.patience.doublings(joins && !witness) }
+        if creating { DOUBLINGS_MAX } else { m.back_offs.doublings(joins && !witness) }
     }
 
     /// Extra time for a database that goes to a witness disk or comes from a backup. It must be
@@ -325,7 +325,7 @@ impl Core {
     /// How long a voter that promised another node's ballot waits before it starts its own.
     pub(crate) fn time_to_finish(&self) -> Duration {
         let votes = self.config.times.vote_budget * 2;
-        votes * 2_u32.pow(self.membership.patience.promised) + self.challenge_wait()
+        votes * 2_u32.pow(self.membership.back_offs.promised) + self.challenge_wait()
     }
 }
 
@@ -352,12 +352,12 @@ mod tests {
     #[test]
     fn who_tries_seldom_comes_to_outbid_a_rival_that_tries_often() {
         /// Makes one attempt at a voter. Returns whether the voter promised.
-        fn bid((patience, seen): &mut (Patience, u64), promised: &mut u64) -> bool {
-            let counter = *seen + patience.lead();
-            patience.begins();
+        fn bid((doublings, seen): &mut (BackOffs, u64), promised: &mut u64) -> bool {
+            let counter = *seen + back_offs.lead();
+            back_offs.begins();
             let won = counter > *promised;
             if !won {
-                patience.was_outbid();
+                back_offs.was_outbid();
             }
             *promised = counter.max(*promised);
             *seen = *promised;
@@ -380,15 +380,15 @@ mod tests {
     fn a_stranger_that_does_not_answer_is_left_out_at_once_and_for_longer_each_time() {
         let who = NodeInc::new(NodeId::new(2).unwrap(), Incarnation(1));
         let mut now = Instant(1);
-        let mut patience = Patience::new(now);
+        let mut back_offs = BackOffs::new(now);
         for leases in [1, 2, 2] {
-            patience.not_answered(now, &[who], None);
-            patience.pass(now + (T_STABLE * leases - SECOND));
-            assert!(patience.is_suspended(who), "{leases}");
+            back_offs.not_answered(now, &[who], None);
+            back_offs.pass(now + (T_STABLE * leases - SECOND));
+            assert!(back_offs.is_suspended(who), "{leases}");
             now += T_STABLE * leases;
-            patience.pass(now);
-            assert!(!patience.is_suspended(who), "{leases}");
+            back_offs.pass(now);
+            assert!(!back_offs.is_suspended(who), "{leases}");
         }
-        assert_eq!(patience.doublings(true), 2, "a node that is to be let in has more time");
+        assert_eq!(back_offs.doublings(true), 2, "a node that is to be let in has more time");
     }
 }
