@@ -167,7 +167,7 @@ impl Core {
             return;
         }
         let Some(view) = &self.membership.installed else { return };
-        let random = self.random.next();
+        let random = self.random.draw();
         for update in self.failover.plan(&mut context!(self, now), view, random) {
             self.submit(now, update, None);
         }

@@ -146,7 +146,7 @@ impl Core {
             updates: Updates::default(),
             copies: Copies::default(),
             failover: Failover::default(),
-            manager: ResourceManager::new(config.me, random.next()),
+            manager: ResourceManager::new(config.me, random.draw()),
             watches: Watches::default(),
             since: Since::default(),
             watchdog: None,

@@ -414,7 +414,7 @@ fn may_replace(
 pub fn random_for(random: u64, group: GroupId) -> u64 {
     #[expect(clippy::cast_possible_truncation, reason = "both halves are mixed in")]
     let id = group.0.0 as u64 ^ (group.0.0 >> 64) as u64;
-    crate::random::Random::new(random ^ id).next()
+    crate::random::Random::new(random ^ id).draw()
 }
 
 /// What becomes of a group of which a resource has failed beyond its restarts.

@@ -11,7 +11,7 @@ impl Random {
         Self(seed)
     }
 
-    pub fn next(&mut self) -> u64 {
+    pub fn draw(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -21,6 +21,6 @@ impl Random {
 
     /// A span below `limit`.
     pub fn jitter(&mut self, limit: std::time::Duration) -> std::time::Duration {
-        std::time::Duration::from_nanos(self.next() % nanos(limit).max(1))
+        std::time::Duration::from_nanos(self.draw() % nanos(limit).max(1))
     }
 }

@@ -284,7 +284,7 @@ impl Core {
         let votes =
             VoteTable { nodes: nodes.map(|&n| (n, weight(n).max(1))).collect(), witness: 0 };
         let count = self.highest_force() + 1;
-        let force = Force { count, random: self.random.next() };
+        let force = Force { count, random: self.random.draw() };
         let proposal = Proposal {
             purpose: Purpose::Force(votes),
             force: Some(Forcing { force, asserted, is_complete }),

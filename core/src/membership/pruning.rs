@@ -227,8 +227,8 @@ mod tests {
         let mut rows = full(&ids);
         let mut random = wolfpack_ownership::Random::new(7);
         for _ in 0..900 {
-            let a = u8::try_from(random.next() % 64).unwrap() + 1;
-            let b = u8::try_from(random.next() % 64).unwrap() + 1;
+            let a = u8::try_from(random.draw() % 64).unwrap() + 1;
+            let b = u8::try_from(random.draw() % 64).unwrap() + 1;
             rows.get_mut(&n(a)).unwrap().remove(n(b));
         }
         let got = prune(n(1), &set(&ids), &rows, &one_vote(&ids), None, Runs::new);
@@ -278,8 +278,8 @@ mod tests {
         for round in 0..60 {
             let mut rows = full(&ids);
             for _ in 0..round {
-                let a = ids[usize::try_from(random.next() % 10).unwrap()];
-                let b = ids[usize::try_from(random.next() % 10).unwrap()];
+                let a = ids[usize::try_from(random.draw() % 10).unwrap()];
+                let b = ids[usize::try_from(random.draw() % 10).unwrap()];
                 rows.get_mut(&n(a)).unwrap().remove(n(b));
             }
             let mut votes = one_vote(&ids);

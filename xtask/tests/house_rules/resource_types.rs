@@ -59,14 +59,13 @@ fn types_named(file: &str, text: &str) -> Vec<(usize, String)> {
         let code = line.split("//").next().unwrap_or_default();
         let named = |name: &str| {
             let module = name.replace('-', "_");
-            match name.contains('-') {
-                true => code.contains(name) || code.contains(&format!("{module}::")),
+            if name.contains('-') {
+                code.contains(name) || code.contains(&format!("{module}::"))
+            } else {
                 // An ordinary word.
-                false => {
-                    [format!("kinds::{name}"), format!("{name}::NAME"), format!("== {name:?}")]
-                        .iter()
-                        .any(|text| code.contains(text))
-                }
+                [format!("kinds::{name}"), format!("{name}::NAME"), format!("== {name:?}")]
+                    .iter()
+                    .any(|text| code.contains(text))
             }
         };
         if let Some(schema) = kinds::all().iter().find(|schema| named(&schema.name)) {

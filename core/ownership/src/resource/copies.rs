@@ -101,7 +101,7 @@ impl ResourceManager {
             return false;
         }
         let from = self.me.node;
-        let random = random_for(self.random.next(), group.id);
+        let random = random_for(self.random.draw(), group.id);
         let chosen = here.nodes().choose(group, Need::Loss { from }, random);
         let Some((to, decision)) = chosen.ok().filter(|(to, _)| *to != from) else { return false };
         let update = Update::MoveGroup { group: group.id, to, cause, decision };

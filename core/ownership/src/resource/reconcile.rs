@@ -362,7 +362,7 @@ impl ResourceManager {
             if here.database.is_worked_on(group) {
                 continue;
             }
-            let random = random_for(self.random.next(), group.id);
+            let random = random_for(self.random.draw(), group.id);
             let nodes = nodes.get_or_insert_with(|| here.nodes());
             let Some(local) = self.locals.get(&id) else { continue };
             let verdict = if stay.contains(&group.id) {

@@ -410,7 +410,7 @@ impl ResourceManager {
             && !self.has_strays(database, group.id);
         let first = if free { failed.first().and_then(|id| self.locals.get(id)) } else { None };
         let moved = first.and_then(|local| {
-            let random = random_for(self.random.next(), group.id);
+            let random = random_for(self.random.draw(), group.id);
             let (to, decision) =
                 to_returned(database, nodes, group, from, local.trouble(), back, random)?;
             let cause = Cause::ResourceFailed { resource: local.name.clone() };

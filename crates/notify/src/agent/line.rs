@@ -65,10 +65,11 @@ impl Line {
             self.shared.attempt = None;
             return Ok(());
         };
-        let next = match delivery.sender == place.node {
-            true => self.shared.step(place, receiver, ledger, delivery),
+        let next = if delivery.sender == place.node {
+            self.shared.step(place, receiver, ledger, delivery)
+        } else {
             // Recorded first, because the former sender may return at any moment.
-            false => Some(Delivery { sender: place.node.clone(), ..delivery.clone() }),
+            Some(Delivery { sender: place.node.clone(), ..delivery.clone() })
         };
         next.map_or(Ok(()), |next| receiver.write(service, DELIVERY_VALUE, &next))
     }

@@ -281,10 +281,11 @@ impl<'a> Postgresql<'a> {
             .args(FIXED.map(|setting| format!("--{setting}")))
             .arg(format!("--listen_addresses={}", self.listen_addresses()?))
             .arg(format!("--port={}", self.site.properties.port));
-        match self.has(RESTORING) {
+        if self.has(RESTORING) {
             // Only the keeper promotes (R1).
-            true => server.arg("--recovery_target_action=pause"),
-            false => server.args(NO_TARGET).arg(self.restore_option()?),
+            server.arg("--recovery_target_action=pause");
+        } else {
+            server.args(NO_TARGET).arg(self.restore_option()?);
         };
         if recovers {
             server.args(self.raise_limits()?);

@@ -127,7 +127,7 @@ pub(super) fn run(session: &Session, output: &mut Output, wanted: &Change) -> Re
         Change::Verify { name, no_wait } => {
             let request = Request::MirrorVerify { disk: name.clone() };
             let shown = carry_out(name, request, (!no_wait).then_some(Goal::Compared))?;
-            let text = if no_wait {
+            let text = if *no_wait {
                 format!("the copies are being compared; 'wolfpack disk show {name}' has the result")
             } else {
                 compared(&shown)?

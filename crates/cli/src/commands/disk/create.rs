@@ -130,13 +130,14 @@ pub(super) fn run(session: &Session, output: &mut Output, wanted: &Create) -> Re
     let name = &wanted.name;
     session.ask(&wanted.request()?)?;
     let made = wait(session, output, name, (!wanted.no_wait).then_some(Goal::Usable))?;
-    let state = match wanted.no_wait {
-        true => format!("is being set up; 'wolfpack disk show {name}' shows how far it is"),
+    let state = if wanted.no_wait {
+        format!("is being set up; 'wolfpack disk show {name}' shows how far it is")
+    } else {
         // The copies have only just met: what they have reported so far is no state to tell.
-        false => format!(
+        format!(
             "has {} and can be used; 'wolfpack disk show {name}' shows whether both copies are good yet",
             size(made.bytes)
-        ),
+        )
     };
     let mount = if wanted.filesystem == Some(Filesystem::None) {
         String::new()

@@ -160,7 +160,7 @@ fn properties(s: &Statement, port: u16, report: &mut Report) -> Result<Fields, S
         .map(|(address, _)| address.to_string())
         .collect();
     if !drained.is_empty() {
-        fields.push(("drain", drained.join(",")));
+        fields.insert("drain", drained.join(","));
     }
     let one = |(address, weight): (SocketAddr, f64)| {
         if weighs && weight > 1.0 { format!("{address}={weight}") } else { address.to_string() }

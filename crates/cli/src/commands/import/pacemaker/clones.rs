@@ -217,7 +217,7 @@ impl<'a> Cib<'a> {
                 let one = self.unit_of(one);
                 let with = self.unit_of(with);
                 if one != with {
-                    self.units[one].after.push((with, line));
+                    self.units[one].after.insert(with, line);
                 }
             }
             _ => self.skip(
