@@ -1,12 +1,19 @@
 //! This machine's interfaces and addresses, as rtnetlink(7) reports them. Pure: builds a picture of
 //! them from messages, while `netlink` reads the socket.
 //!
-//! Only what a cluster network needs is parsed: name, flags, MTU and usable addresses. For these
-//! five attributes, a full parser crate that changes every month and would go unreviewed is not
-//! worth having.
+//! Of a link, only the wanted attributes are decoded. A kernel may add others in a form that the library
+//! refuses, and that must not hide the link.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
+
+use netlink_packet_core::{
+    Emitable, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NetlinkBuffer, NetlinkMessage,
+    NlasIterator, Parseable, parse_string, parse_u32,
+};
+use netlink_packet_route::address::{AddressAttribute, AddressFlags, AddressMessage};
+use netlink_packet_route::link::{LinkFlags, LinkHeader, LinkMessage, Prop};
+use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 
 /// One interface.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -51,83 +58,79 @@ pub(crate) struct Taken {
 impl Interfaces {
     /// Takes a buffer of messages in; what they say of an answer counts for the request of this
     /// number alone.
-    pub(crate) fn take(&mut self, bytes: &[u8], sequence: u32) -> Taken {
+    pub(crate) fn take(&mut self, mut bytes: &[u8], sequence: u32) -> Taken {
         let mut taken = Taken::default();
-        for message in Messages(bytes) {
-            let answer = message.sequence == sequence;
-            taken.spoilt |= answer && message.flags & NLM_F_DUMP_INTR != 0;
-            match message.kind {
-                NLMSG_DONE => taken.done |= answer,
-                NLMSG_ERROR if answer => taken.refused = Some(errno(message.body)),
-                RTM_NEWLINK | RTM_DELLINK => {
-                    self.take_link(message.kind == RTM_NEWLINK, message.body);
-                }
-                RTM_NEWADDR | RTM_DELADDR => {
-                    self.take_address(message.kind == RTM_NEWADDR, message.body);
-                }
+        while let Ok(message) = NetlinkBuffer::new(bytes) {
+            let is_answer = message.sequence_number() == sequence;
+            let body = message.payload();
+            taken.spoilt |= is_answer && message.flags() & NLM_F_DUMP_INTR != 0;
+            match message.message_type() {
+                NLMSG_DONE => taken.done |= is_answer,
+                NLMSG_ERROR if is_answer => taken.refused = Some(errno(body)),
+                libc::RTM_NEWLINK => _ = self.take_link(true, body),
+                libc::RTM_DELLINK => _ = self.take_link(false, body),
+                libc::RTM_NEWADDR => _ = self.take_address(true, body),
+                libc::RTM_DELADDR => _ = self.take_address(false, body),
                 _ => {}
             }
+            let length = (message.length() as usize).next_multiple_of(ALIGNMENT);
+            bytes = bytes.get(length..).unwrap_or_default();
         }
         taken
     }
 
-    fn take_link(&mut self, new: bool, body: &[u8]) -> Option<()> {
-        // struct ifinfomsg: family, pad, type (2), index (4), flags (4), change (4).
-        let (header, attributes) = body.split_at_checked(16)?;
-        let index = u32::from_ne_bytes(header.get(4..8)?.try_into().ok()?);
-        let flags = u32::from_ne_bytes(header.get(8..12)?.try_into().ok()?);
+    fn take_link(&mut self, exists: bool, body: &[u8]) -> Option<()> {
+        let header = LinkHeader::parse(body).ok()?;
         // Of another family are messages of bridges about their ports.
-        if header.first() != Some(&0) {
+        if header.interface_family != AddressFamily::Unspec {
             return None;
         }
-        if !new {
-            self.interfaces.remove(&index);
-            self.addresses.retain(|&(of, _)| of != index);
+        if !exists {
+            self.interfaces.remove(&header.index);
+            self.addresses.retain(|&(of, _)| of != header.index);
             return Some(());
         }
         let mut name = None;
         let mut others = Vec::new();
-        let mut mtu = None;
-        for (kind, value) in Attributes(attributes) {
-            match kind {
-                IFLA_IFNAME => {
-                    name = text(value);
+        let mut mtu = 0;
+        let attributes = NlasIterator::new(body.get(size_of::<libc::ifinfomsg>()..)?).ok()?;
+        for attribute in attributes {
+            match attribute.kind_bare() {
+                libc::IFLA_IFNAME => name = parse_string(attribute.value()).ok(),
+                libc::IFLA_MTU => mtu = parse_u32(attribute.value()).unwrap_or_default(),
+                libc::IFLA_PROP_LIST => {
+                    for property in attribute.nlas().into_iter().flatten() {
+                        if let Ok(Prop::AltIfName(other)) = Prop::parse(&property) {
+                            others.push(other);
+                        }
+                    }
                 }
-                IFLA_PROP_LIST => {
-                    let names = Attributes(value).filter(|(kind, _)| *kind == IFLA_ALT_IFNAME);
-                    others.extend(names.filter_map(|(_, value)| text(value)));
-                }
-                IFLA_MTU => mtu = value.try_into().ok().map(u32::from_ne_bytes),
                 _ => {}
             }
         }
-        let running = flags & (IFF_UP | IFF_RUNNING) == IFF_UP | IFF_RUNNING;
-        let name = name?;
-        let mtu = mtu.unwrap_or_default();
-        self.interfaces.insert(index, Interface { name, others, running, mtu });
+        let running = header.flags.contains(LinkFlags::Up | LinkFlags::Running);
+        self.interfaces.insert(header.index, Interface { name: name?, others, running, mtu });
         Some(())
     }
 
-    fn take_address(&mut self, new: bool, body: &[u8]) -> Option<()> {
-        // struct ifaddrmsg: family, prefix length, flags, scope, index (4).
-        let (header, attributes) = body.split_at_checked(8)?;
-        let &[_, _, flags, _, ..] = header else { return None };
-        let index = u32::from_ne_bytes(header.get(4..8)?.try_into().ok()?);
+    fn take_address(&mut self, exists: bool, body: &[u8]) -> Option<()> {
+        let message = AddressMessage::parse(body).ok()?;
         let mut local = None;
         let mut address = None;
-        let mut flags = u32::from(flags);
-        for (kind, value) in Attributes(attributes) {
-            match kind {
-                IFA_LOCAL => local = ip(value),
-                IFA_ADDRESS => address = ip(value),
-                IFA_FLAGS => flags = value.try_into().ok().map_or(flags, u32::from_ne_bytes),
+        let mut flags = AddressFlags::from_bits_retain(message.header.flags.bits().into());
+        for attribute in message.attributes {
+            match attribute {
+                AddressAttribute::Local(ip) => local = Some(ip),
+                AddressAttribute::Address(ip) => address = Some(ip),
+                AddressAttribute::Flags(all) => flags = all,
                 _ => {}
             }
         }
         // On a point-to-point link the plain one is the peer's.
-        let entry = (index, local.or(address)?);
-        let waits = flags & IFA_F_TENTATIVE != 0 && flags & IFA_F_OPTIMISTIC == 0;
-        if new && !waits && flags & IFA_F_DADFAILED == 0 {
+        let entry = (message.header.index, local.or(address)?);
+        let is_tentative =
+            flags.contains(AddressFlags::Tentative) && !flags.contains(AddressFlags::Optimistic);
+        if exists && !is_tentative && !flags.contains(AddressFlags::DadFailed) {
             self.addresses.insert(entry);
         } else {
             self.addresses.remove(&entry);
@@ -156,108 +159,47 @@ fn errno(body: &[u8]) -> i32 {
     body.first_chunk().map_or(0, |&bytes| i32::from_ne_bytes(bytes).saturating_neg())
 }
 
-/// Up to its closing zero.
-fn text(value: &[u8]) -> Option<String> {
-    let text = value.split(|&b| b == 0).next().unwrap_or_default();
-    String::from_utf8(text.to_vec()).ok()
-}
-
-fn ip(value: &[u8]) -> Option<IpAddr> {
-    match value.len() {
-        4 => Some(Ipv4Addr::from(*value.first_chunk::<4>()?).into()),
-        16 => Some(Ipv6Addr::from(*value.first_chunk::<16>()?).into()),
-        _ => None,
-    }
-}
-
-// linux/netlink.h, linux/rtnetlink.h, linux/if_link.h, linux/if_addr.h, linux/if.h
+// linux/netlink.h
 const NLMSG_ERROR: u16 = 2;
 const NLMSG_DONE: u16 = 3;
-const NLM_F_DUMP_INTR: u16 = 0x10;
-pub(crate) const RTM_NEWLINK: u16 = 16;
-const RTM_DELLINK: u16 = 17;
-pub(crate) const RTM_GETLINK: u16 = 18;
-pub(crate) const RTM_NEWADDR: u16 = 20;
-const RTM_DELADDR: u16 = 21;
-pub(crate) const RTM_GETADDR: u16 = 22;
-const IFLA_IFNAME: u16 = 3;
-const IFLA_MTU: u16 = 4;
-const IFLA_PROP_LIST: u16 = 52;
-const IFLA_ALT_IFNAME: u16 = 53;
-const IFA_ADDRESS: u16 = 1;
-const IFA_LOCAL: u16 = 2;
-const IFA_FLAGS: u16 = 8;
-const IFA_F_OPTIMISTIC: u32 = 0x04;
-const IFA_F_DADFAILED: u32 = 0x08;
-const IFA_F_TENTATIVE: u32 = 0x40;
-const IFF_UP: u32 = 0x1;
-const IFF_RUNNING: u32 = 0x40;
 const ALIGNMENT: usize = 4;
-const MESSAGE_HEADER: usize = 16;
 
-/// A request for everything of a kind.
-pub(crate) fn dump_request(kind: u16, sequence: u32) -> [u8; 36] {
-    const NLM_F_REQUEST: u16 = 0x1;
-    const NLM_F_DUMP: u16 = 0x300;
-    // A header, then a struct ifinfomsg (or the shorter ifaddrmsg) of zeros: of any family.
-    let mut bytes = [0; 36];
-    let length = if kind == RTM_GETLINK { 32_u32 } else { 24 };
-    bytes[..4].copy_from_slice(&length.to_ne_bytes());
-    bytes[4..6].copy_from_slice(&kind.to_ne_bytes());
-    bytes[6..8].copy_from_slice(&(NLM_F_REQUEST | NLM_F_DUMP).to_ne_bytes());
-    bytes[8..12].copy_from_slice(&sequence.to_ne_bytes());
-    bytes
+/// What a request asks for all of.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Dump {
+    Links,
+    Addresses,
 }
 
-/// One netlink message.
-struct Message<'a> {
-    kind: u16,
-    flags: u16,
-    sequence: u32,
-    body: &'a [u8],
-}
-
-/// The messages in a buffer; ends at the first that is not whole.
-struct Messages<'a>(&'a [u8]);
-
-impl<'a> Iterator for Messages<'a> {
-    type Item = Message<'a>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let header = self.0.get(..MESSAGE_HEADER)?;
-        let length = u32::from_ne_bytes(header.get(..4)?.try_into().ok()?);
-        let length = usize::try_from(length).ok()?;
-        let body = self.0.get(MESSAGE_HEADER..length)?;
-        let kind = u16::from_ne_bytes(header.get(4..6)?.try_into().ok()?);
-        let flags = u16::from_ne_bytes(header.get(6..8)?.try_into().ok()?);
-        let sequence = u32::from_ne_bytes(header.get(8..12)?.try_into().ok()?);
-        self.0 = self.0.get(length.next_multiple_of(ALIGNMENT)..).unwrap_or_default();
-        Some(Message { kind, flags, sequence, body })
-    }
-}
-
-/// The attributes of a message, by kind; ends at the first that is not whole.
-struct Attributes<'a>(&'a [u8]);
-
-impl<'a> Iterator for Attributes<'a> {
-    type Item = (u16, &'a [u8]);
-
-    fn next(&mut self) -> Option<Self::Item> {
-        /// The highest two bits say how it is nested and in which order its bytes are.
-        const KIND: u16 = 0x3fff;
-        let length = usize::from(u16::from_ne_bytes(*self.0.first_chunk::<2>()?));
-        let kind = u16::from_ne_bytes(self.0.get(2..4)?.try_into().ok()?) & KIND;
-        let value = self.0.get(4..length)?;
-        self.0 = self.0.get(length.next_multiple_of(ALIGNMENT)..).unwrap_or_default();
-        Some((kind, value))
+impl Dump {
+    pub(crate) fn request(self, sequence: u32) -> Vec<u8> {
+        let mut message = NetlinkMessage::from(match self {
+            Self::Links => RouteNetlinkMessage::GetLink(LinkMessage::default()),
+            Self::Addresses => RouteNetlinkMessage::GetAddress(AddressMessage::default()),
+        });
+        message.header.flags = NLM_F_REQUEST | NLM_F_DUMP;
+        message.header.sequence_number = sequence;
+        let mut bytes = Vec::new();
+        message.emit(&mut bytes).expect("a message without attributes fits");
+        bytes
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::net::{Ipv4Addr, Ipv6Addr};
+
+    use libc::{
+        IFA_ADDRESS, IFA_F_DADFAILED, IFA_F_TENTATIVE, IFA_FLAGS, IFA_LOCAL, IFLA_ALT_IFNAME,
+        IFLA_IFNAME, IFLA_MTU, IFLA_PROP_LIST, RTM_DELADDR, RTM_DELLINK, RTM_NEWADDR, RTM_NEWLINK,
+    };
     use proptest::prelude::*;
 
     use super::*;
+
+    const IFF_UP: u32 = LinkFlags::Up.bits();
+    const IFF_RUNNING: u32 = LinkFlags::Running.bits();
+    const MESSAGE_HEADER: usize = size_of::<libc::nlmsghdr>();
 
     const V4: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
     const V6: IpAddr = IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1));
@@ -290,11 +232,13 @@ mod tests {
         body.extend(attribute(IFLA_IFNAME, format!("{name}\0").as_bytes()));
         let other = attribute(IFLA_ALT_IFNAME, format!("other-{name}\0").as_bytes());
         body.extend(attribute(IFLA_PROP_LIST, &other));
+        // Of a form that the library refuses.
+        body.extend(attribute(libc::IFLA_TXQLEN, &[1]));
         message(kind, &body)
     }
 
     fn address(kind: u16, index: u32, address: IpAddr, flags: u32) -> Vec<u8> {
-        let mut body = vec![2, 24, 0, 0];
+        let mut body = vec![if address.is_ipv4() { 2 } else { 10 }, 24, 0, 0];
         body.extend(index.to_ne_bytes());
         match address {
             IpAddr::V4(v4) => body.extend(attribute(IFA_LOCAL, &v4.octets())),

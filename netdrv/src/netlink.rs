@@ -23,7 +23,7 @@ use nix::sys::socket::{
 };
 
 use crate::inbox::Inbox;
-use crate::interfaces::{Interfaces, Look, RTM_GETADDR, RTM_GETLINK, dump_request};
+use crate::interfaces::{Dump, Interfaces, Look};
 
 /// RTMGRP_LINK, RTMGRP_IPV4_IFADDR, RTMGRP_IPV6_IFADDR of linux/rtnetlink.h.
 const GROUPS: u32 = 0x1 | 0x10 | 0x100;
@@ -198,7 +198,7 @@ fn open(more: SockFlag) -> io::Result<OwnedFd> {
 }
 
 /// A message to the kernel.
-type Request = [u8; 36];
+type Request = Vec<u8>;
 
 /// What follows from a part of an answer.
 #[derive(Debug)]
@@ -211,8 +211,7 @@ enum Next {
 /// Everything, as it is asked for: links, then addresses. Pure.
 #[derive(Debug)]
 struct Inquiry {
-    /// RTM_GETLINK or RTM_GETADDR.
-    kind: u16,
+    kind: Dump,
     /// The number of the last request.
     sequence: u32,
     /// A change disturbed the answer under way: at its end everything is asked for again. (The kernel answers
@@ -223,16 +222,16 @@ struct Inquiry {
 
 impl Inquiry {
     fn new() -> (Self, Request) {
-        let kind = RTM_GETLINK;
+        let kind = Dump::Links;
         let mut new = Self { kind, sequence: UNASKED, spoilt: false, all: Interfaces::default() };
         let request = new.ask(kind);
         (new, request)
     }
 
-    fn ask(&mut self, kind: u16) -> Request {
+    fn ask(&mut self, kind: Dump) -> Request {
         self.kind = kind;
         self.sequence = self.sequence.wrapping_add(1);
-        dump_request(kind, self.sequence)
+        kind.request(self.sequence)
     }
 
     /// Takes a buffer of messages in.
@@ -251,9 +250,9 @@ impl Inquiry {
             Next::Read
         } else if std::mem::take(&mut self.spoilt) {
             self.all = Interfaces::default();
-            Next::Ask(self.ask(RTM_GETLINK))
-        } else if self.kind == RTM_GETLINK {
-            Next::Ask(self.ask(RTM_GETADDR))
+            Next::Ask(self.ask(Dump::Links))
+        } else if self.kind == Dump::Links {
+            Next::Ask(self.ask(Dump::Addresses))
         } else {
             Next::Done(std::mem::take(&mut self.all))
         })
@@ -264,8 +263,7 @@ impl Inquiry {
 fn everything() -> io::Result<Interfaces> {
     let socket = open(SockFlag::empty())?;
     let send = |request: Request| {
-        let length = usize::from(request[0]);
-        sendto(socket.as_raw_fd(), &request[..length], &NetlinkAddr::new(0, 0), MsgFlags::empty())
+        sendto(socket.as_raw_fd(), &request, &NetlinkAddr::new(0, 0), MsgFlags::empty())
     };
     let (mut inquiry, request) = Inquiry::new();
     send(request)?;
@@ -345,7 +343,7 @@ mod tests {
         fn read(&mut self, disturbed: bool) -> Option<Vec<u8>> {
             if let Some((sequence, left)) = &mut self.dump {
                 let flags = if disturbed { DISTURBED } else { 0 };
-                let kind = if *left == 0 { DONE } else { RTM_GETLINK };
+                let kind = if *left == 0 { DONE } else { libc::RTM_GETLINK };
                 self.told.push_back(message(kind, flags, *sequence, 0));
                 self.dump = left.checked_sub(1).map(|left| (*sequence, left));
             }

@@ -713,6 +713,6 @@ fn the_corpus_is_decided_as_written() {
             wrong.push(format!("{} is decided otherwise now:\n{now}", path.display()));
         }
     }
-    let advice = "if that is right: WOLFPACK_BLESS=1 cargo test -p wolfpack-core --lib corpus";
+    let advice = "if that is right: WOLFPACK_BLESS=1 cargo test -p wolfpack-ownership --lib corpus";
     assert!(wrong.is_empty(), "{}\n{advice}", wrong.join("\n"));
 }

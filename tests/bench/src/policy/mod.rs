@@ -92,7 +92,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 /// Runs the planner's own measurement, which tells its figures in a line.
 fn planner() -> Result<Spread> {
     let mut command = Command::new("cargo");
-    command.args(["test", "--quiet", "--release", "-p", "wolfpack-core", "--lib", "--"]);
+    command.args(["test", "--quiet", "--release", "-p", "wolfpack-ownership", "--lib", "--"]);
     command.args(["figures_of_a_lost_node", "--ignored", "--nocapture"]);
     let out =
         as_from_a_shell(command.current_dir(step::root())).output().context("starting cargo")?;
