@@ -122,5 +122,6 @@ impl Log {
                 self.base = (e.ballot, e.seq);
             }
         }
+        assert_eq!(self.entries.is_empty(), self.bytes == 0, "the bytes are those of the entries");
     }
 }

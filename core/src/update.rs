@@ -126,6 +126,8 @@ impl Core {
         commit: Seq,
         created: Option<u64>,
     ) {
+        assert_eq!(view.leader(), self.config.me.node, "only the node of its ballot leads a view");
+        assert!(view.has(self.config.me), "a leader is a member of its view");
         let members: Vec<NodeId> = view.members.keys().copied().collect();
         self.updates.leading = Some(Leading {
             ballot: view.ballot,
@@ -302,6 +304,7 @@ impl Core {
         // Later updates of a batch are checked against the earlier ones: each is applied on trial,
         // and all are taken back, since only committed updates reach the database.
         let mut trial = Undo::begin(&self.database);
+        let digest = self.database.digest();
         let committed = self.database.row_bytes();
         let view = self.membership.installed.as_ref();
         let mut logged = 0;
@@ -355,6 +358,8 @@ impl Core {
             entries.push(entry);
         }
         self.database.take_back(trial);
+        assert_eq!(self.database.seq(), prev.1, "a trial leaves the position as it was");
+        assert_eq!(self.database.digest(), digest, "a trial leaves the rows as they were");
         for (id, _) in &decided {
             l.known.remove(id);
         }
@@ -369,9 +374,13 @@ impl Core {
 
     fn append(&mut self, now: Instant, prev: (Ballot, Seq), entries: Vec<LogEntry>) {
         let Some(last) = entries.last().map(|e| e.seq) else { return };
+        assert_eq!(prev, self.log.last(), "a batch continues the leader's log");
+        assert_eq!(last.0, prev.1.0 + entries.len() as u64, "a batch has no gaps");
         let witness_in = self.logs_at_witness();
         let Some(l) = &mut self.updates.leading else { return };
         let ballot = l.ballot;
+        assert!(l.batch.is_none(), "one batch is in flight at a time");
+        assert!(entries.iter().all(|e| e.ballot == ballot), "a leader writes only its own ballot");
         l.batch = Some(Batch { last, acks: BTreeSet::new(), register: !witness_in, since: now });
         for entry in &entries {
             l.answers.extend(entry.request.map(|id| (entry.seq, id)));
@@ -455,6 +464,7 @@ impl Core {
         let Some(batch) = l.batch.take() else { return };
         let ballot = l.ballot;
         let seq = batch.last;
+        assert!(l.committed.is_none_or(|(before, _)| before < seq), "commits advance");
         l.committed = Some((seq, now));
         self.decisions.committed(ballot, seq);
         for node in l.members.clone() {

@@ -120,7 +120,7 @@ impl Cdb {
     pub(crate) fn write(lba: u64, bytes: usize, block_size: u32, fua: bool) -> Option<Self> {
         let length = u32::try_from(bytes).ok()?;
         let blocks = length.checked_div(block_size)?;
-        if blocks * block_size != length || blocks <= 0 {
+        if blocks * block_size != length || blocks == 0 {
             return None;
         }
         let mut cdb = Self::transfer(true, lba, blocks, Data::Out(length));

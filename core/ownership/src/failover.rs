@@ -137,7 +137,9 @@ pub fn plan(s: &Situation<'_>) -> Plan {
     for group in groups {
         planner.group(group);
     }
-    planner.plan
+    let plan = planner.plan;
+    assert!(plan.lost.iter().all(|&owner| !s.view.has(owner)), "no member is fenced as lost");
+    plan
 }
 
 /// A plan being made.

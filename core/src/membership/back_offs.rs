@@ -352,7 +352,7 @@ mod tests {
     #[test]
     fn who_tries_seldom_comes_to_outbid_a_rival_that_tries_often() {
         /// Makes one attempt at a voter. Returns whether the voter promised.
-        fn bid((doublings, seen): &mut (BackOffs, u64), promised: &mut u64) -> bool {
+        fn bid((back_offs, seen): &mut (BackOffs, u64), promised: &mut u64) -> bool {
             let counter = *seen + back_offs.lead();
             back_offs.begins();
             let won = counter > *promised;

@@ -283,6 +283,7 @@ impl Core {
             return;
         }
         let ballot = view.ballot;
+        assert!(m.queued.promised >= ballot, "a view is installed only after its promise");
         m.forks.retain(|&node| !view.has_node(node));
         if m.installed.is_none() {
             self.updates.catch_up(view.base_seq);

@@ -297,6 +297,7 @@ impl ResourceManager {
             if let Some(leaves) = self.locals.get_mut(&id).and_then(|l| l.leaves.as_deref_mut()) {
                 leaves.clone_from(&resource);
             }
+            assert!(self.authority, "nothing starts without authority (P6)");
             self.command(id, MonitorCommand::Online { call, resource, mode });
             self.note_start(now, here, id);
             self.set(id, Phase::Starting { call, by }, why);
