@@ -1,6 +1,7 @@
 //! The commands of `cargo xtask`, and the checks that they run.
 
 pub(crate) mod api;
+mod budget;
 pub(crate) mod console;
 pub(crate) mod demo;
 mod dependencies;

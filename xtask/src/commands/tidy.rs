@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
+use super::budget::Lines;
+
 /// No file may be longer.
 const LINES_MAX: usize = 800;
 /// Marks of unfinished work. Put together so that this file does not find itself.
@@ -31,11 +33,16 @@ pub(crate) fn problems(root: &Path) -> Result<Vec<String>> {
     collect(root, &mut files)?;
     files.sort();
     let mut found = Vec::new();
+    let mut lines = Lines::default();
     for path in files {
         let bytes = fs::read(&path).with_context(|| path.display().to_string())?;
         let name = path.strip_prefix(root).unwrap_or(&path).display().to_string();
         match String::from_utf8(bytes) {
             Ok(text) => {
+                for number in lines.add(&name, &text) {
+                    found
+                        .push(format!("{name}:{number}: uses the tree without a type: add a Fact"));
+                }
                 found.extend(
                     check(&name, &text).into_iter().map(|(n, p)| format!("{name}:{n}: {p}")),
                 );
@@ -43,6 +50,7 @@ pub(crate) fn problems(root: &Path) -> Result<Vec<String>> {
             Err(_) => found.push(format!("{name}:1: is not UTF-8")),
         }
     }
+    found.extend(lines.problems());
     Ok(found)
 }
 

@@ -8,7 +8,7 @@ use xtask::step::{output, root};
 /// schemas, so that a new type needs no change there.
 const NAMES_TYPES: [(&str, &str); 26] = [
     ("crates/kinds/src/built_in/", "their schemas"),
-    ("crates/kinds/src/lib.rs", "the table of them"),
+    ("crates/kinds/src/built_in.rs", "the table of them"),
     ("crates/kinds/src/properties/outside.rs", "advice: what to use instead of some commands"),
     ("crates/resmon/src/kinds/", "what their resources do"),
     ("crates/replica/", "what the resources of one type do"),
