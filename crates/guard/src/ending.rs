@@ -246,10 +246,11 @@ impl Ending {
         {
             left.extend(kill_of_entry(entry, &mut self.dying));
         }
-        // At boot there is nothing to wait for, and the kernel may take seconds to load nftables.
         if left.is_empty() {
+            let clearing = self.clear_sockets(now, hands.silencer);
+            // At boot there is nothing to wait for, and the kernel may take seconds to load nftables.
             if !entries.is_empty() {
-                left.extend(self.clear_sockets(now, hands.silencer));
+                left.extend(clearing);
             }
         }
         if left.is_empty() {

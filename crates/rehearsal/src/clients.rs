@@ -173,7 +173,7 @@ impl Clients<'_> {
                 BTreeSet::from_iter(BTreeSet::from_iter(offered).into_iter().take(PORTS_MAX));
             let mut targets = offered.clone();
             if offered.iter().all(|target| target.is_udp) {
-                targets.push(at(self.machine.config.port, false));
+                targets.insert(at(self.machine.config.port, false));
             }
             let mut sources = self.sample_of_clients(address);
             let others = self.machine.config.nodes.values().filter(|other| other.name != node);

@@ -17,7 +17,6 @@ use wolfpack_host::{beat, load_config};
 use wolfpack_insight::rehearsals::serves;
 use wolfpack_jobs::stored;
 use wolfpack_types::VersionRange;
-use wolfpack_types::disks::readiness_key;
 use wolfpack_types::facts::{API_BLOCKED, DOUBTS, LACKED_DATA, LOCAL_DATA, Readiness};
 use wolfpack_types::record::{encode, if_readable, set};
 use wolfpack_types::tree::{TreeKey, TreeOp, TreeValue};

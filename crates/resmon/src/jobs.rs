@@ -19,7 +19,6 @@ use std::thread;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use serde::{Deserialize, Serialize};
 use wolfpack_host::boottime;
 use wolfpack_resource::kind::Fault;
 use wolfpack_supervision::ledger::Job;

@@ -99,7 +99,7 @@ fn trial(
     let is_open = matches!(standby.ask(ProofStep::Open { spec, id: None }), ProofAnswer::Opened(_));
     let mut result = None;
     if is_open {
-        for _ in (0..TRIES) {
+        for _ in 0..TRIES {
             let begun = boottime();
             let rest = (witness.exclusion == Exclusion::Reserve).then(|| defence.rest(longest));
             thread::sleep(LAST_RENEWAL);

@@ -1,7 +1,6 @@
 //! The disk driver on disks of a real kernel: found by identity, proven from two machines, held by
 //! persistent reservations through SG_IO, taken over, and what becomes of it when the path is cut.
 
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};

@@ -4,7 +4,6 @@
 //!
 //! `WOLFPACK_VM_FAULTS` says how many faults, `WOLFPACK_VM_SEED` which ones; without them it is a power cut.
 
-use std::path::Path as File;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};

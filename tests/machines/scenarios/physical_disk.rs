@@ -2,7 +2,6 @@
 //! Real guard and monitors on a real kernel; a program of the laboratory in the place of the service
 //! (`wplab-disk`).
 
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};

@@ -284,10 +284,12 @@ fn status(
 }
 
 fn in_words(access: &Access, nodes: &[(String, Option<String>)], fingerprint: &str) -> String {
-    let mut lines = vec![match nodes.iter().any(|(_, trouble)| trouble.is_none()) {
-        true => "The Cluster API is on. Any node answers for the whole cluster:".to_owned(),
-        false => "The Cluster API is enabled, but no node listens:".to_owned(),
-    }];
+    let headline = if nodes.iter().any(|(_, trouble)| trouble.is_none()) {
+        "The Cluster API is on. Any node answers for the whole cluster:"
+    } else {
+        "The Cluster API is enabled, but no node listens:"
+    };
+    let mut lines = vec![headline.to_owned()];
     for (url, trouble) in nodes {
         lines.push(
             trouble.as_ref().map_or_else(|| format!("  {url}"), |why| format!("  {url}  ({why})")),

@@ -69,39 +69,40 @@ pub(super) fn copy() -> Result<()> {
             "the disk has data already: choose with --existing-data keep, or replace, which OVERWRITES it"
         );
     }
-    if qemu(&domain.name).is_some() {
-        for (disk, path, device) in copies(&domain).into_iter() {
-            // QEMU wants a destination of the same size.
-            let slice = format!(
-                "<slices><slice type='storage' offset='0' size='{}'/></slices>",
-                size(path, &disk.format)?
-            );
-            let file = Plain::path().with_extension("disk");
-            std::fs::write(
-                &file,
-                format!(
-                    "<disk type='block'><driver type='raw'/><source dev='{}'>{slice}</source></disk>",
-                    escaped(&device)
-                ),
-            )?;
-            let options = [
-                "--reuse-external",
-                "--transient-job",
-                "--synchronous-writes",
-                "--wait",
-                "--verbose",
-                "--xml",
-            ];
-            let status = virsh::command(&["blockcopy", &domain.name, &disk.target])
-                .args(options)
-                .arg(&file)
-                .status()?;
-            std::fs::remove_file(file)?;
-            ensure!(
-                status.success(),
-                "{path} cannot be copied while the guest runs; shut it down first"
-            );
+    for (disk, path, device) in copies(&domain) {
+        if qemu(&domain.name).is_none() {
+            continue;
         }
+        // QEMU wants a destination of the same size.
+        let slice = format!(
+            "<slices><slice type='storage' offset='0' size='{}'/></slices>",
+            size(path, &disk.format)?
+        );
+        let file = Plain::path().with_extension("disk");
+        std::fs::write(
+            &file,
+            format!(
+                "<disk type='block'><driver type='raw'/><source dev='{}'>{slice}</source></disk>",
+                escaped(&device)
+            ),
+        )?;
+        let options = [
+            "--reuse-external",
+            "--transient-job",
+            "--synchronous-writes",
+            "--wait",
+            "--verbose",
+            "--xml",
+        ];
+        let status = virsh::command(&["blockcopy", &domain.name, &disk.target])
+            .args(options)
+            .arg(&file)
+            .status()?;
+        std::fs::remove_file(file)?;
+        ensure!(
+            status.success(),
+            "{path} cannot be copied while the guest runs; shut it down first"
+        );
     }
     Ok(())
 }

@@ -73,10 +73,10 @@ impl Mounts {
         let mut all = state([(aspect::TYPE, fields[2].trim_end_matches('4'))]);
         // The names of devices differ between nodes.
         if !fields[0].starts_with("/dev/") {
-            all.push(("source".into(), fields[0].clone()));
+            all.insert("source".into(), fields[0].clone());
         }
         if fields[3].starts_with("rw") {
-            all.push((aspect::ROOM.into(), "yes".into()));
+            all.insert(aspect::ROOM.into(), "yes".into());
         }
         Some(all)
     }

@@ -124,9 +124,9 @@ impl Observer<'_> {
         let outer = self.outside(path).unwrap_or_else(|| real.clone());
         if about.file_type().is_socket() {
             if self.machine.sockets().unix(&real).is_some_and(|inode| !self.comes_along(inode)) {
-                drop(self.want(thing(Kind::Socket, &outer), &[], false, because))
+                self.want(thing(Kind::Socket, &outer), &[], false, because);
             } else {
-                self.output(&real.with_file_name(""), false, because)
+                self.output(&real.with_file_name(""), false, because);
             }
         } else if about.is_dir() {
             self.directory(&outer, &about, how, because);

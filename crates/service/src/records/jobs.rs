@@ -110,11 +110,9 @@ impl Records<'_> {
     /// None also if the job has changed without it.
     fn summary(&self, key: &str) -> Option<Summary> {
         let changed = |name| self.database.set_by(key, name);
-        if changed(SUMMARY_VALUE) == changed(JOB_VALUE) {
-            self.read(key, SUMMARY_VALUE)
-        } else {
-            None
-        }
+        // An outdated summary is read too, so that an unreadable one is reported.
+        let summary = self.read(key, SUMMARY_VALUE)?;
+        (changed(SUMMARY_VALUE) == changed(JOB_VALUE)).then_some(summary)
     }
 
     pub(super) fn jobs_status(&self) -> JobsStatus {
