@@ -80,10 +80,8 @@ pub(super) fn move_group(
             database.node_name(to)
         )));
     }
-    let lost = if stops { lost_network(database, group.id) } else { None };
     if let Some(why) = database.unready_standby(group, to)
         && stops
-        && lost.is_none()
     {
         return Err(Refusal::Invalid(format!(
             "node '{}' cannot take group '{name}' now: {}. Wait, or use '--force'",
@@ -91,25 +89,7 @@ pub(super) fn move_group(
             why.in_words()
         )));
     }
-    let (cause, decision) = match lost {
-        // The sentry of 0.3.0 asks for such a move, so an administrator may not have chosen that node.
-        Some(network) => {
-            let best =
-                nodes.choose(group, Need::Best { home: None, not: Some(owner.node) }, 0).ok();
-            (
-                Cause::NetworkLost { node: owner.node, network },
-                best.filter(|best| best.0 == to).map_or(decision, |best| best.1),
-            )
-        }
-        None => (Cause::Administrator, decision),
-    };
-    Ok(Update::MoveGroup { group: group.id, to, cause, decision })
-}
-
-/// The group's network, if its owner reaches none of its servers or routers.
-fn lost_network(database: &Database, group: GroupId) -> Option<String> {
-    let is_cut_off = database.resources_in(group).any(|r| database.is_cut_off(r));
-    if is_cut_off { database.networks_of(group).pop_first() } else { None }
+    Ok(Update::MoveGroup { group: group.id, to, cause: Cause::Administrator, decision })
 }
 
 /// What the node has reported as missing for the group.
