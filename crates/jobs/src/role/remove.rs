@@ -4,7 +4,9 @@ use wolfpack_admin::api::{ClusterStatus, NodeState, Request};
 use wolfpack_admin::jobs::{NewRole, Removal};
 use wolfpack_admin::replica::Role;
 use wolfpack_kinds::replica::Options;
+use wolfpack_types::VersionRange;
 use wolfpack_types::objects::GroupState;
+use wolfpack_types::version::UPGRADE_FIRST;
 
 use super::moving::Moving;
 use super::{CHECKPOINTS, Instance, change, check_members, guest};
@@ -25,6 +27,14 @@ pub(crate) fn open(
     role.renew_scripts();
     if order.keep_address && (order.to.is_none() || order.part.is_some()) {
         return Err("the address can only be kept when the whole group moves out to a node".into());
+    }
+    // A node of 0.4.0 lacks the programs that take containers over, and would fail after the group has gone.
+    let has_containers = |part: &Instance| part.later().leave.contains("keep_containers");
+    if order.to.is_some()
+        && s.protocol < VersionRange::SIXTH
+        && (has_containers(&role) || role.parts.iter().any(has_containers))
+    {
+        return Err(format!("moving containers out {UPGRADE_FIRST}"));
     }
     if let Some(part) = &order.part {
         return remove_part(s, &change::as_it_is(s, &role)?, part, order, job);

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use serde_json::json;
 use wolfpack_admin::api::{ClusterStatus, NodeState};
-use wolfpack_admin::jobs::{NewRole, Order, Storage};
+use wolfpack_admin::jobs::{NewRole, Order, Removal, Storage};
 use wolfpack_host::{Host, Program};
 
 use super::file::{self, RoleFile};
@@ -380,4 +380,14 @@ fn without_a_subnet_a_role_asks_for_its_clients() {
         assert_eq!(Vec::from_iter(probes), ["shop-probe-port 5432", "shop-read-probe-port 5432"]);
         assert_eq!(role.address(), address);
     }
+}
+
+#[test]
+fn containers_move_out_only_when_no_node_can_be_of_the_former_release() {
+    let mut role = planned(&order(), "").unwrap().role.unwrap();
+    role.later.as_mut().unwrap().leave = "keep_containers container-shop.service".into();
+    let removal = Removal { group: "shop".into(), to: Some("a".into()), ..Removal::default() };
+    let mut job = job_of(Order::RoleRemove(removal.clone()));
+    let refusal = remove::open(&cluster(), &[role], &removal, &mut job).unwrap_err();
+    assert!(refusal.contains("'wolfpack cluster upgrade'"), "{refusal}");
 }
