@@ -411,7 +411,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_text_is_asked_for_again_and_an_old_monitor_not_at_all() {
+    fn a_long_text_is_asked_for_again() {
         let long = text(|out, size| {
             // SAFETY: no more than the buffer has.
             unsafe { out.write_bytes(b'x', 300.min(size as usize - 1)) };
@@ -420,6 +420,13 @@ mod tests {
         assert_eq!(long, Ok(Some("x".repeat(300))));
         assert_eq!(text(|_, _| abi::NONE), Ok(None));
         text(|_, _| abi::UNKNOWN).unwrap_err();
-        assert!(get_value(1, "a").unwrap_err().contains("too old"));
+    }
+
+    #[test]
+    fn a_monitor_with_too_few_callbacks_is_refused() {
+        let table = [8_u32, abi::ABI];
+        // SAFETY: the table begins with its size, and no more is read of one that is so short.
+        assert_eq!(unsafe { startup(table.as_ptr().cast()) }, abi::FAILED);
+        assert!(callbacks().is_none());
     }
 }

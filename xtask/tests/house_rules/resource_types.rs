@@ -6,9 +6,10 @@ use xtask::step::{output, root};
 
 /// Code that names built-in resource types, and why it must. All other code of the product knows types by their
 /// schemas, so that a new type needs no change there.
-const NAMES_TYPES: [(&str, &str); 26] = [
+const NAMES_TYPES: [(&str, &str); 27] = [
     ("crates/kinds/src/built_in/", "their schemas"),
     ("crates/kinds/src/built_in.rs", "the table of them"),
+    ("crates/types/src/resource_type.rs", "the numbers by which the first release stored them"),
     ("crates/kinds/src/properties/outside.rs", "advice: what to use instead of some commands"),
     ("crates/resmon/src/kinds/", "what their resources do"),
     ("crates/replica/", "what the resources of one type do"),

@@ -691,7 +691,7 @@ fn cases(directory: &Path, found: &mut Vec<PathBuf>) {
 #[test]
 fn the_corpus_is_decided_as_written() {
     let mut found = Vec::new();
-    cases(&Path::new(env!("CARGO_MANIFEST_DIR")).join("ownership/tests/policy"), &mut found);
+    cases(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/policy"), &mut found);
     found.sort();
     assert!(found.len() >= 250, "cases are missing: {}", found.len());
     let bless = std::env::var_os("WOLFPACK_BLESS").is_some();
