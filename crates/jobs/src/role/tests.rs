@@ -388,6 +388,6 @@ fn containers_move_out_only_when_no_node_can_be_of_the_former_release() {
     role.later.as_mut().unwrap().leave = "keep_containers container-shop.service".into();
     let removal = Removal { group: "shop".into(), to: Some("a".into()), ..Removal::default() };
     let mut job = job_of(Order::RoleRemove(removal.clone()));
-    let refusal = remove::open(&cluster(), &[role], &removal, &mut job).unwrap_err();
+    let refusal = super::remove::open(&cluster(), &[role], &removal, &mut job).unwrap_err();
     assert!(refusal.contains("'wolfpack cluster upgrade'"), "{refusal}");
 }
