@@ -17,7 +17,7 @@ pub(crate) struct Versions {
     peers: BTreeMap<NodeId, (Incarnation, VersionRange)>,
     /// Instances that were refused, said once each.
     refused: BTreeSet<NodeInc>,
-    /// Why, for `status`.
+    /// Why, for `status`, while the node is heard.
     pub(crate) mismatches: BTreeMap<NodeId, Mismatch>,
 }
 

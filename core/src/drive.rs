@@ -8,7 +8,7 @@ use wolfpack_database::Change;
 use wolfpack_kinds::schema::REGISTRY_KEY;
 use wolfpack_ownership::resource::{Here, ResourceInput, ResourceOutput, look_after};
 use wolfpack_types::event::{EventKind, Proof, Severity};
-use wolfpack_types::heartbeat::{HeartbeatCommand, HeartbeatNotice};
+use wolfpack_types::heartbeat::{HeartbeatCommand, HeartbeatNotice, Reach};
 use wolfpack_types::monitor::{MonitorEvent, WatchdogState};
 use wolfpack_types::peer::PeerMessage;
 use wolfpack_types::update::{Refusal, Update};
@@ -252,6 +252,9 @@ impl Core {
                     reach,
                     silence,
                 );
+                if reach == Reach::Unreachable {
+                    self.versions.mismatches.remove(&node);
+                }
                 self.on_reach(now, node, reach, silence);
             }
             HeartbeatNotice::Returned { who, silence, stood_still } => {

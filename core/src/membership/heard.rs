@@ -78,16 +78,16 @@ impl Core {
             return true;
         };
         self.membership.peers.remove(&from.node);
+        let has_no_cluster = self.database.cluster().is_none();
+        let mismatch = if theirs.min > ours.max {
+            Mismatch::NewerCluster
+        } else if self.database.predates_oldest_level() || has_no_cluster {
+            Mismatch::OlderCluster
+        } else {
+            Mismatch::OlderRelease
+        };
+        self.versions.mismatches.insert(from.node, mismatch);
         if news {
-            let has_no_cluster = self.database.cluster().is_none();
-            let mismatch = if theirs.min > ours.max {
-                Mismatch::NewerCluster
-            } else if self.database.predates_oldest_level() || has_no_cluster {
-                Mismatch::OlderCluster
-            } else {
-                Mismatch::OlderRelease
-            };
-            self.versions.mismatches.insert(from.node, mismatch);
             let text = format!(
                 "node {} uses protocol version {theirs} and this node {ours}: it is ignored; {}",
                 self.name(from.node),

@@ -287,7 +287,7 @@ pub struct NodeStatus {
     /// For how much longer it is avoided as an owner, because it was lost too often.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub avoided_ms: Option<u64>,
-    /// Why its release kept it apart from the node that answers, when it was last heard.
+    /// Why its release keeps it apart from the node that answers, while it is heard.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mismatch: Option<Mismatch>,
     /// Its properties, as 'node set' takes them.
