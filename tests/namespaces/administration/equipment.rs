@@ -32,7 +32,8 @@ fn install_plugin(lab: &Lab) -> Result<()> {
         let config = fs::read_to_string(node.config_file())?;
         fs::write(node.config_file(), format!("plugin_dir = \"{dir}\"\n{config}"))?;
         if node.name() != "b" {
-            let (include, to) = (format!("-I{sources}/resource/include"), format!("{dir}/beat.so"));
+            let (include, to) =
+                (format!("-I{sources}/crates/plugin/include"), format!("{dir}/beat.so"));
             let source = format!("{sources}/examples/plugins/heartbeat_file.c");
             netns::run(
                 "cc",
