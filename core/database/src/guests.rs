@@ -46,11 +46,11 @@ impl Database {
         let key = guest::key(self.guest_of(group).filter(|r| r.state == ResourceState::Online)?.id);
         self.content(&key, NEEDS_VALUE)?;
         let silent = || Way::Impossible("wolfpack-guests has not answered there".into());
-        Some(
-            if_readable(self.content(&key, &guest::way_value(&self.node_name(node))))
-                .filter(|_| self.reporting([&node], GUESTS.silent).is_empty())
-                .unwrap_or_else(silent),
-        )
+        if !self.reporting([&node], GUESTS.silent).is_empty() {
+            return Some(silent());
+        }
+        let way = self.content(&key, &guest::way_value(&self.node_name(node)));
+        Some(if_readable(way).unwrap_or_else(silent))
     }
 
     pub fn guest_status(

@@ -45,7 +45,10 @@ impl Nodes<'_> {
 
     /// Why a move would take a group that is to run away from its clients.
     pub fn cuts_off(&self, group: &Group, to: NodeId) -> Option<Rejection> {
-        let from = group.owner.filter(|_| group.wanted == Wanted::Online)?.node;
+        if group.wanted != Wanted::Online {
+            return None;
+        }
+        let from = group.owner?.node;
         self.worse(group, to, self.badness(group, from))
     }
 
