@@ -1,7 +1,7 @@
 //! The border to the part above the core, which serves administrators.
 //!
 //! That part words answers and translates requests into updates. It sees only the database and [`Facts`],
-//! and changes nothing: the locker checks each of its updates again. So no rule of safety depends on it.
+//! and changes nothing: the locker checks each of its updates again. So it cannot give a group two owners.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
